@@ -140,7 +140,7 @@ func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, o
 		to = Spec{&sampleSpec{targetSpec: to.resolved(), run: run}}
 	}
 	b.Sink = set.Open(to, b.recordAttempt)
-	if _, ok := owner.(accountant[T]); ok {
+	if _, ok := owner.(accountant[T]); ok && stall.FindGuard(b.held) != nil {
 		stall.FindGuard(b.held).SetJudge(b.judgeMove)
 	}
 }

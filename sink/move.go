@@ -26,8 +26,8 @@ const (
 // sinkTest is the state of a feed when the test of its sink began.
 type sinkTest struct {
 	stall.Backlog
-	began     time.Time
-	busySince time.Time // when the sink began the batch that it had then, or began
+	began   time.Time
+	freedAt time.Time // the batch that the sink had then began no earlier
 }
 
 // describeBacklog returns the owner's backlog, or the zero value. The caller holds b.mu.
@@ -45,19 +45,20 @@ func (b *Buffer[T]) judgeMove() stall.Verdict {
 		return stall.Stay
 	}
 	defer b.mu.Unlock()
-	backlog := b.describeBacklog()
+	backlog, refusal := b.describeBacklog(), staysForBacklog
 	switch {
 	case b.mayDiscard(backlog):
 		return stall.Move
 	case b.isSinkFailing() && b.holdsMessages(backlog):
-		b.sinkTest = nil
-		b.recordRefusal(staysForRepair)
+		b.sinkTest, refusal = nil, staysForRepair
 	case backlog.Unread:
-		b.recordRefusal(staysForBacklog)
 	case !b.holdsMessages(backlog), b.testSink(backlog): // a message may arrive before the stop
 		return stall.MoveWhenEmpty
-	case time.Since(b.sinkTest.began) >= sinkTestDuration:
-		b.recordRefusal(staysForBacklog)
+	case time.Since(b.sinkTest.began) < sinkTestDuration:
+		return stall.Stay
+	}
+	if b.outage != nil { // checkOutage adds the reason to the sink's error
+		b.outage.refusal, b.outage.refusedAt = refusal, time.Now()
 	}
 	return stall.Stay
 }
@@ -68,10 +69,7 @@ func (b *Buffer[T]) testSink(now stall.Backlog) bool {
 	defer wakeWaiters(&b.batchReady) // ends a linger
 	t := b.sinkTest
 	if t == nil || time.Since(t.began) > stall.MaxFlush {
-		b.sinkTest = &sinkTest{Backlog: now, began: time.Now(), busySince: time.Now()}
-		if b.lagging {
-			b.sinkTest.busySince = b.freedAt
-		}
+		b.sinkTest = &sinkTest{Backlog: now, began: time.Now(), freedAt: b.freedAt}
 		return false
 	}
 	waiting := now.Queued - now.Settled
@@ -83,7 +81,7 @@ func (b *Buffer[T]) testSink(now stall.Backlog) bool {
 		return now.Settled >= t.Queued && !hasGrown
 	}
 	// A sink that has accepted 50 messages in 5 s may have 450 waiting. A quarter of the flush is left as a margin.
-	perSecond := float64(now.Settled-t.Settled) / time.Since(t.busySince).Seconds()
+	perSecond := float64(now.Settled-t.Settled) / time.Since(t.freedAt).Seconds()
 	return time.Since(b.freedAt) < sinkTestDuration && float64(waiting) <= perSecond*stall.MaxFlush.Seconds()*3/4
 }
 

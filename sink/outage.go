@@ -116,13 +116,6 @@ func (b *Buffer[T]) isCutOff() bool {
 	return o != nil && !o.disconnectedAt.IsZero() && time.Since(o.disconnectedAt) >= stall.TrialAfter && b.isSinkFailing()
 }
 
-// recordRefusal lets the next checkOutage add the reason for the verdict Stay to the sink's error. The caller holds b.mu.
-func (b *Buffer[T]) recordRefusal(reason string) {
-	if b.outage != nil {
-		b.outage.refusal, b.outage.refusedAt = reason, time.Now()
-	}
-}
-
 // explainStay returns why the feed has just refused a move, or would refuse the trial that is due. Otherwise it returns
 // "". The caller holds b.mu, and b.outage is not nil.
 func (b *Buffer[T]) explainStay() string {

@@ -243,7 +243,7 @@ func newRebalance(p process) *cobra.Command {
 		Use:   "rebalance --dry-run",
 		Short: "Show the moves that would balance the load",
 		Long: "Show which resources the nodes would move to balance the load, and why. A feed refuses a move that\n" +
-			"would discard its messages, and the list says so.\n\n" +
+			"would discard its messages. The list then gives its reason, and others move in its place if they can.\n\n" +
 			"Nodes rebalance automatically, a limited number of resources at a time, once no node has joined or\n" +
 			"left for a few seconds. A resource that has just moved stays for 30 s. An imbalance of up to 10 % or\n" +
 			"two resources is tolerated, except just after a node has joined. A node in a crash loop gets nothing\n" +
@@ -331,9 +331,6 @@ func (o *operator) printRebalance(ctx context.Context, credentials *nodeCredenti
 		return err
 	}
 	_, err = fmt.Fprintf(o.stdout, "\nTo move, %s:\n%s", terminal.Count(len(b.Moves), "resource"), o.formatTable(moveRows(b.Moves)))
-	if slices.ContainsFunc(b.Moves, func(m cluster.Move) bool { return strings.HasPrefix(m.Why, control.RefusedMove) }) {
-		fmt.Fprintln(o.stdout, "\nA feed that refuses has a failing or slow sink, which drm describe shows. Other resources move in its place if they can.")
-	}
 	return err
 }
 

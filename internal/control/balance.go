@@ -35,9 +35,6 @@ func ApplyCrashLoops(b *cluster.Balance, crashes *crashloop.Counter, now time.Ti
 	})
 }
 
-// RefusedMove begins the Why of a move that its resource refuses.
-const RefusedMove = "refused: "
-
 // MarkRefusedMoves replaces the Why of each move that its resource refuses with the reason from its status. The moves
 // remain in the plan, because the node keeps asking, and moves other resources in their place if it can.
 func (c *Client) MarkRefusedMoves(ctx context.Context, moves []cluster.Move) error {
@@ -50,7 +47,7 @@ func (c *Client) MarkRefusedMoves(ctx context.Context, moves []cluster.Move) err
 		if s := statuses[m.Key]; s != nil && s.Node == m.From {
 			if _, reason, found := strings.Cut(s.Error, stall.StayPrefix); found {
 				reason, _, _ = strings.Cut(reason, "; ") // other problems may follow
-				moves[i].Why = RefusedMove + reason
+				moves[i].Why = "refused: " + reason
 			}
 		}
 	}

@@ -92,7 +92,8 @@ func (h *hub) add(s *subscription) {
 		s.markRefused(h.retiredErr, h.pingedAt)
 		return
 	case h.live[s.topic]:
-		h.link.confirm(s)
+		s.feed.out.WatchConnection(h.link.isOpen)
+		s.markLive(time.Now())
 	case h.link == nil:
 		s.markDown(h.condition, h.pingedAt)
 	}
@@ -288,12 +289,8 @@ func (h *hubConn) enqueue(c command) {
 	}
 }
 
-// confirm records that s receives on this connection. A reader that waits for the sink doesn't see the end of the
-// connection, but the next pings fail.
-func (h *hubConn) confirm(s *subscription) {
-	s.feed.out.WatchConnection(func() bool { return h.conn.Err() == nil })
-	s.markLive(time.Now())
-}
+// isOpen is false once a read or a ping has failed. A reader that waits for the sink doesn't see the connection's end.
+func (h *hubConn) isOpen() bool { return h.conn.Err() == nil }
 
 // connect serves a new connection until it ends, and returns the reason.
 func (h *hub) connect(ctx context.Context) *pipeline.Failure {
@@ -506,7 +503,8 @@ func (h *hub) handleReply(l *hubConn, p push) error {
 		if l.unsubscribing[c.topic] == 0 && len(subs) > 0 { // otherwise the subscribers that it was sent for have left
 			h.live[c.topic] = true
 			for _, s := range subs {
-				l.confirm(s)
+				s.feed.out.WatchConnection(l.isOpen)
+				s.markLive(time.Now())
 			}
 		}
 	}

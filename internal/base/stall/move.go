@@ -23,12 +23,8 @@ const MaxFlush = time.Minute
 // StayPrefix precedes the reason for the verdict Stay in a run's error, from which drm rebalance reads it.
 const StayPrefix = "the feed stays on this node: "
 
-// SetJudge sets the function that JudgeMove calls. The function must not block. g may be nil.
-func (g *Guard) SetJudge(judge func() Verdict) {
-	if g != nil {
-		g.judge.Store(&judge)
-	}
-}
+// SetJudge sets the function that JudgeMove calls. The function must not block.
+func (g *Guard) SetJudge(judge func() Verdict) { g.judge.Store(&judge) }
 
 // JudgeMove returns whether the run may make an optional move now.
 func (g *Guard) JudgeMove() Verdict {

@@ -215,7 +215,7 @@ func (f *Feed) CountLoss(reason string, n int, cause error) {
 // rejected the last messages. Only a later message can show whether they are bad or the sink is, so the source should
 // then read on, without storing its position or confirming it to the server. The error is the cause of the run's end.
 func (f *Feed) Flush() error {
-	if !f.replays.Load() {
+	if f.config.IsReplaySure != nil { // the source may be unable to replay
 		defer f.trackReadLag()()
 	}
 	return f.buffer.Flush()
