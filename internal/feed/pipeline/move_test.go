@@ -162,6 +162,7 @@ func TestWhichFeedsMayMove(t *testing.T) {
 			if got := f.askFor(3 * time.Minute); got != c.want {
 				t.Errorf("%s: want the verdict %d, got %d", name, c.want, got)
 			}
+			time.Sleep(2 * time.Second) // the error follows the verdict within a second
 			remedy := "a repair keeps its buffer, and drm drain gives it up"
 			if c.sink.err == nil {
 				remedy = "a move would discard messages that wait for the sink"
@@ -174,7 +175,7 @@ func TestWhichFeedsMayMove(t *testing.T) {
 	}
 }
 
-// The backlog is in the buffer, in one that has overflowed, or in the connection.
+// The backlog is in the buffer, in one that has overflowed, or in the connection of a stream or a blocked socket.
 func TestAFeedStaysAfterARepairUntilItHasCaughtUp(t *testing.T) {
 	overflowing := Config{Buffer: &sink.BufferSpec{MaxMessages: 300, MaxBytes: 1000, OnFull: sink.FullDropNewest}}
 	blocked := Config{Buffer: &sink.BufferSpec{MaxMessages: 20, MaxBytes: 1000, OnFull: sink.FullBlock}}
@@ -185,8 +186,12 @@ func TestAFeedStaysAfterARepairUntilItHasCaughtUp(t *testing.T) {
 			time.Sleep(time.Minute)
 			f.sink.Store(&healthySink)
 			time.Sleep(2 * time.Second)
-			if got := f.askFor(time.Minute); got != stall.MoveWhenEmpty || f.accepted.Load() < 300 {
-				t.Errorf("feed %d: want a move after 300 messages, got the verdict %d after %d", i, got, f.accepted.Load())
+			want := int64(300)
+			if config.Buffer == blocked.Buffer { // the last ones need only have left the connection
+				want -= int64(blocked.Buffer.MaxMessages)
+			}
+			if got := f.askFor(time.Minute); got != stall.MoveWhenEmpty || f.accepted.Load() < want {
+				t.Errorf("feed %d: want a move after %d messages, got the verdict %d after %d", i, want, got, f.accepted.Load())
 			}
 		})
 	}
