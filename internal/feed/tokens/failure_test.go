@@ -25,7 +25,6 @@ type answer struct {
 
 var (
 	refusal     = answer{Grant{Status: http.StatusBadRequest}, ErrRefused, true}
-	unexplained = answer{Grant{Status: http.StatusBadRequest}, &Rejection{ErrUnexplained, errors.New("400"), "check"}, true}
 	lostAnswer  = answer{err: errors.New("connection reset"), isConnected: true}
 	unreachable = answer{err: errors.New("connection refused")}
 )
