@@ -147,8 +147,8 @@ func (p *provider) await(what string, holds func() bool) {
 	})
 }
 
-// The token endpoint rejects three accounts whose connections stay open: in the standard's words, in words that only
-// the refreshes of a healthy account explain, and in words that the spec declares.
+// The token endpoint rejects three accounts whose connections stay open: in the standard's words, in words that the
+// spec declares, and in unclear ones, which a healthy account of the same client doesn't explain.
 func TestRevokedAccountsAreNoticedWhileConnected(t *testing.T) {
 	p := startProvider(t, 2)
 	refusals := map[string]string{
@@ -162,14 +162,18 @@ func TestRevokedAccountsAreNoticedWhileConnected(t *testing.T) {
 	p.change(func() { p.refusals = refusals })
 	p.await("three notices", func() bool { return len(p.notices) == 3 })
 	wait.Until(t, "the state is auth_failed", func() bool {
-		status, err := p.node.Get(t.Context(), "websocket", "unclear")
+		status, err := p.node.Get(t.Context(), "websocket", "standard")
 		return err == nil && status.State == "auth_failed"
 	})
 	p.change(func() { p.refusals = nil })
 	for id := range refusals {
 		p.await("the recovery of "+id, func() bool { return len(p.notices[id]) > 1 })
 		p.change(func() {
-			if want := []string{"drm.websocket.auth_failed", "drm.websocket.recovered"}; !slices.Equal(p.notices[id], want) || p.open[id] != 1 {
+			want := []string{"drm.websocket.auth_failed", "drm.websocket.recovered"}
+			if id == "unclear" {
+				want[0] = "drm.websocket.failing"
+			}
+			if !slices.Equal(p.notices[id], want) || p.open[id] != 1 {
 				t.Errorf("%s: got %q and %d connections, want %q and 1", id, p.notices[id], p.open[id], want)
 			}
 		})

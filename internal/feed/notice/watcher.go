@@ -45,7 +45,7 @@ type Watcher struct {
 	failure   Data        // the latest since the last success, with the time of the first
 	failures  int         // since the last success
 	isDoubted bool        // the latest is a refusal that the provider may have made by mistake
-	isRefused bool        // see SetRefusal
+	refusal   error       // see SetRefusal
 	onlySlow  bool        // all of them were waits for a slow sink
 	waitedAt  time.Time   // when the last wait for a turn ended
 	connected time.Time   // when a connection was opened that doesn't count as a success yet
@@ -106,7 +106,7 @@ func (w *Watcher) observeCondition(c cluster.Condition) {
 // account is refused.
 func (w *Watcher) recordSuccess(state string) {
 	w.failure, w.failures, w.onlySlow, w.connected = Data{}, 0, false, time.Time{}
-	if w.loss.Lost == 0 && !w.isRefused {
+	if w.loss.Lost == 0 && w.refusal == nil {
 		w.outbox.Add(Recovered, Data{State: state})
 	}
 }
@@ -137,19 +137,22 @@ func (w *Watcher) SetLoss(lost int, reason error) {
 }
 
 // SetRefusal records that the token endpoint refuses the resource's account, or with nil that it no longer does. A
-// refusal is published even if the resource's connection stays open.
+// refusal is published even if the resource's connection stays open, and as Failing if it doesn't blame the account.
 func (w *Watcher) SetRefusal(refusal error) {
 	if w == nil {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.closed || w.isRefused == (refusal != nil) {
-		return
+	last, typ, state := w.refusal, AuthFailed, resources.StateAuthFailed
+	if errors.Is(refusal, tokens.ErrUnexplained) {
+		typ, state = Failing, w.state
 	}
-	if w.isRefused = refusal != nil; w.isRefused {
-		w.outbox.Add(AuthFailed, Data{State: resources.StateAuthFailed, Since: cmp.Or(w.failure.Since, time.Now().UTC()), Reason: formatReason(refusal)})
-	} else {
+	switch w.refusal = refusal; {
+	case w.closed:
+	case refusal != nil: // the outbox drops repetitions
+		w.outbox.Add(typ, Data{State: state, Since: cmp.Or(w.failure.Since, time.Now().UTC()), Reason: formatReason(refusal)})
+	case last != nil:
 		w.recoverIfHealthy()
 	}
 }

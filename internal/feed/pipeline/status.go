@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -211,7 +212,7 @@ func (s *status) setProblem(t problemType, err error) (begun bool) {
 func (s *status) showRefresh(failure, refusal error) {
 	s.notices.SetRefusal(refusal)
 	s.mu.Lock()
-	s.isRefused = refusal != nil
+	s.isRefused = errors.Is(refusal, tokens.ErrRefused)
 	s.mu.Unlock()
 	s.setProblem(problemOfRefresh, failure)
 }

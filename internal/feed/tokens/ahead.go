@@ -227,7 +227,7 @@ func (c *Cache) refreshInTurn(l *Login, last result) (result, error) {
 // keepToken returns the result of a background refresh. If that has failed, the access token of current stays in use
 // while it is valid, unless the account's refusal is confirmed.
 func keepToken(next, current result) result {
-	if next.failures == nil || next.failures.refusal != nil || !current.isUsable() {
+	if next.failures == nil || errors.Is(next.failures.refusal, ErrRefused) || !current.isUsable() {
 		return next
 	}
 	current.refreshAt, current.failures = next.refreshAt, next.failures

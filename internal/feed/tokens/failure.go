@@ -22,7 +22,7 @@ var (
 	ErrUnexplained = errors.New("the refresh was rejected, and drm can't tell whether the account or the client is at fault")
 )
 
-// ErrUnconfirmed matches the first refusal of a refresh token, in addition to ErrRefused. Providers refuse by mistake,
+// ErrUnconfirmed matches the first refusal of a refresh token, in addition to its verdict. Providers refuse by mistake,
 // and the refresh is repeated within seconds, so nobody is to be notified yet.
 var ErrUnconfirmed = errors.New("the refusal is not confirmed")
 
@@ -48,7 +48,7 @@ type failures struct {
 	err        error // of the last attempt
 	count      int   // sets the delay of the next background refresh
 	rejections int   // sets the delay after a rejection
-	refusal    error // the last ErrRefused of a refresh, unless it is ErrUnconfirmed
+	refusal    error // the last ErrRefused of a refresh, or else its ErrUnexplained, unless it is ErrUnconfirmed
 	// isAnswerLost means that the server may have spent the refresh token for an answer that didn't arrive. Servers
 	// accept a spent token only briefly.
 	isAnswerLost bool
@@ -104,10 +104,10 @@ func chooseDelay(initial time.Duration, earlier int) time.Duration {
 func (f *failures) recordRejection(l *Login) {
 	f.rejections, f.isAnswerLost = f.rejections+1, false
 	switch {
-	case l.RefreshToken == "" || !errors.Is(f.err, ErrRefused):
+	case l.RefreshToken == "" || errors.Is(f.err, ErrMisconfigured):
 	case f.rejections == 1:
 		f.err = fmt.Errorf("%w%.0w", f.err, ErrUnconfirmed) // %.0w adds no text
-	default:
+	case f.refusal == nil || errors.Is(f.err, ErrRefused):
 		f.refusal = f.err
 	}
 }

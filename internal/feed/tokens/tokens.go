@@ -107,7 +107,7 @@ func (r result) isUsable() bool { return r.err == nil && time.Now().Before(r.exp
 // Cache holds the tokens of one run. It may be used concurrently.
 type Cache struct {
 	// OnCheck, if set before KeepFresh, is called after each background check. failure is the error of a failed refresh,
-	// or nil once the logins succeed again. refusal is set while the resource's own account must be linked again.
+	// or nil once the logins succeed again. refusal is ErrRefused or ErrUnexplained for the resource's own account.
 	// OnCheck is not called after Close has returned.
 	OnCheck func(failure, refusal error)
 	// Rules are those of the run's spec. They are set before the first login.
@@ -295,7 +295,7 @@ func (c *Cache) requestResult(ctx context.Context, l *Login, last result, turn *
 	if a.err == nil {
 		return next
 	}
-	if next = newFailedResult(l, last, a); next.failures.refusal != nil {
+	if next = newFailedResult(l, last, a); errors.Is(next.failures.refusal, ErrRefused) {
 		c.removeStored(l.Secret) // the next holder would connect with it, and report a recovery
 	}
 	return next
