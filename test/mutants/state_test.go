@@ -96,7 +96,7 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "A refused background refresh is reported by the next request.", broken: "the refusal is forgotten",
-		edits: []edit{{"internal/feed/tokens/ahead.go", "|| next.failures.refusal != nil ||", "||"}},
+		edits: []edit{{"internal/feed/tokens/ahead.go", "|| errors.Is(next.failures.refusal, ErrRefused) ||", "||"}},
 		in:    "internal/feed/tokens", test: "TestRefusedBackgroundRefreshIsReported", output: `want the refusal`,
 	},
 }
