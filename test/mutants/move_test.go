@@ -12,7 +12,7 @@ var moveMutants = []mutant{
 	{
 		rule: "A busy feed moves only after a test of its sink.", broken: "a sink without an error counts as working",
 		edits: []edit{{"sink/move.go", "b.testSink(backlog):", "true:"}},
-		in:    "internal/feed/pipeline", test: "TestWhichFeedsMayMove", output: `hung: want`,
+		in:    "internal/feed/pipeline", test: "TestWhichFeedsMayMove", output: `want the verdict`,
 	},
 	{
 		rule: "A slow feed moves only if its flush can end.", broken: "any backlog may move",
