@@ -23,7 +23,7 @@ const (
 
 	// While attempts wait, a window is reviewed once in each reviewInterval, and grows by reviewGrowth.
 	reviewInterval, reviewGrowth = time.Second / 4, 1.0 / 32
-	// probeInterval separates the attempts that a silent server gets beyond its window.
+	// probeInterval separates the attempts that a silent server gets beyond its window. A timeout doubles it.
 	probeInterval = time.Second
 )
 
@@ -39,7 +39,7 @@ const (
 //  3. A timeout, or an answer after it, shrinks the window to what the server has completed in that time. That costs a
 //     server that works in parallel nothing. An outage takes the unused places away.
 //  4. An attempt that takes unusually long loses its place once the server has answered a later one. To find that out,
-//     a silent server gets one more attempt each second, which is called a probe.
+//     a silent server gets one more attempt in each probeInterval, which is called a probe.
 type Window struct {
 	initial, maximum float64
 	onReview         func(probe bool)
@@ -113,8 +113,8 @@ func (w *Window) review() (probe bool) {
 		if w.ceiling > 0 { // the slow answer is outdated
 			w.ceiling = w.maximum
 		}
-		if probe = now.Sub(w.probedAt) >= probeInterval; probe {
-			w.probedAt = now
+		if since := now.Sub(w.probedAt); since >= 2*probeInterval || since >= probeInterval && w.ceiling > 0 {
+			probe, w.probedAt = true, now
 		}
 	}
 	w.growTo(min(w.size*(1+reviewGrowth), w.ceiling))

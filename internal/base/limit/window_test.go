@@ -134,9 +134,9 @@ func TestLaterAnswersExtendNoTimeout(t *testing.T) {
 }
 
 // Where the nodes' first attempts are a timeout of work or more, some time out. That, or a stall, wastes a fixed number
-// of attempts. The servers complete at least 1.5 attempts a second for each node, which is the documented limit.
+// of attempts. The servers complete at least one attempt a second for each node, which is the documented limit.
 func TestServerAtTheLimitDoesNotCollapse(t *testing.T) {
-	for _, test := range []struct{ rate, nodes int }{{2, 1}, {3, 2}, {5, 2}, {5, 3}, {10, 3}, {10, 5}, {15, 10}, {30, 5}} {
+	for _, test := range []struct{ rate, nodes int }{{1, 1}, {2, 2}, {3, 3}, {5, 3}, {5, 5}, {10, 3}, {10, 10}, {30, 5}} {
 		for _, stall := range []time.Duration{0, 3 * timeout} {
 			t.Run(fmt.Sprint(test, stall), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { retryUntilServed(t, test.rate, test.nodes, stall) })
@@ -207,8 +207,8 @@ func TestDeadServer(t *testing.T) {
 			}
 		})
 		results, took := tryAll(t, 1000, Attempt{}, hang, s)
-		if results[errLate] > 4*initialSize || results[errLate]+results[ErrSkipped] != 1000 || took > 3*timeout+probeInterval {
-			t.Errorf("want few timeouts, and the rest skipped within %s, got %v after %s", 3*timeout+probeInterval, results, took)
+		if results[errLate] > 4*initialSize || results[errLate]+results[ErrSkipped] != 1000 || took > 3*timeout+2*probeInterval {
+			t.Errorf("want few timeouts, and the rest skipped within %s, got %v after %s", 3*timeout+2*probeInterval, results, took)
 		}
 	})
 }
