@@ -76,7 +76,7 @@ linters:
           files: ["${base-path}/{cluster,nearest,internal/base}/**", "!$test"]
           allow: [
             $gostd, &cluster github.com/drm-cluster/drm/cluster$, &base github.com/drm-cluster/drm/internal/base/,
-            &xxhash github.com/cespare/xxhash/v2$, golang.org/x]
+            &xxhash github.com/cespare/xxhash/v2$, github.com/KimMachineGun/automemlimit/memlimit$, golang.org/x]
         5-store:
           list-mode: strict
           files: ["${base-path}/{events,lease,state}/**", "!$test"]
@@ -97,8 +97,7 @@ linters:
             $gostd, *cluster, *base, *lease, *events, *state, *nearest, *control, &feed github.com/drm-cluster/drm/internal/feed/,
             github.com/drm-cluster/drm/resources, github.com/drm-cluster/drm/sink$,
             code.dny.dev/ssrf$, github.com/expr-lang/expr, github.com/golang-jwt/jwt/v5$, github.com/gomodule/redigo/redis$,
-            github.com/gorilla/websocket$, github.com/icholy/digest$, github.com/KimMachineGun/automemlimit/memlimit$,
-            github.com/nats-io, golang.org/x]
+            github.com/gorilla/websocket$, github.com/icholy/digest$, github.com/nats-io, golang.org/x]
         2-node:
           list-mode: strict
           files: ["${base-path}/{measure,internal/node}/**", "!$test"]

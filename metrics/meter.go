@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"github.com/drm-cluster/drm/internal/feed/memory"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -30,7 +30,7 @@ type resourceMetrics struct {
 
 // newResourceMetrics registers the metrics of resources and sinks, with series for each of kinds.
 func newResourceMetrics(with promauto.Factory, kinds []string) resourceMetrics {
-	budget := memory.FindProcessBudget()
+	budget := footprint.FindProcessBudget()
 	with.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "drm_buffered_bytes", Help: "Memory that the messages in the buffers of this process take.",
 	}, func() float64 { return float64(budget.Used()) })

@@ -5,7 +5,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/drm-cluster/drm/internal/feed/memory"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 )
 
 // budgetCheckInterval is how often a blocked Push checks whether other buffers have freed memory.
@@ -51,14 +51,14 @@ func (b *Buffer[T]) fitsBudget(charge int64) bool {
 
 // judgeSink returns the state of the sink. One that is behind still works while it accepts messages. The caller holds
 // b.mu.
-func (b *Buffer[T]) judgeSink() memory.SinkState {
+func (b *Buffer[T]) judgeSink() footprint.SinkState {
 	switch {
 	case b.sendErr != nil || b.rejectionErr != nil || b.lagging && time.Since(b.freedAt) > b.MaxWait():
-		return memory.Blocked
+		return footprint.Blocked
 	case b.freedAt.IsZero():
-		return memory.Untried
+		return footprint.Untried
 	}
-	return memory.Working
+	return footprint.Working
 }
 
 // chargeSuspects charges the budget for the rejected messages, which wait outside the buffer's own limits.

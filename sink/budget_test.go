@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/memory"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -37,7 +37,7 @@ func acceptSlowly(context.Context) error {
 }
 
 // openWithBudget opens a connected feed, which the end of the test closes.
-func openWithBudget(t *testing.T, budget *memory.Budget, onFull string, to funcTarget) *gatedStdout {
+func openWithBudget(t *testing.T, budget *footprint.Budget, onFull string, to funcTarget) *gatedStdout {
 	v, set := &gatedStdout{dropped: map[string]int{}}, NewSet(Options{})
 	set.budget = budget
 	spec := &BufferSpec{MaxMessages: 1000, MaxBytes: 4 << 20, OnFull: onFull}
@@ -61,7 +61,7 @@ func (v *gatedStdout) pushMessages(ctx context.Context, n int) (dropped int) {
 func TestLargestBuffersAreFullFirst(t *testing.T) {
 	for name, broken := range brokenTargets {
 		synctest.Test(t, func(t *testing.T) {
-			budget, ctx := memory.NewBudget(testBudget), t.Context()
+			budget, ctx := footprint.NewBudget(testBudget), t.Context()
 			t.Cleanup(func() {
 				if budget.Used() != 0 {
 					t.Errorf("the sink %s: want closed buffers to use nothing, got %d bytes", name, budget.Used())
@@ -90,9 +90,9 @@ func TestLargestBuffersAreFullFirst(t *testing.T) {
 }
 
 // exhaustBudget returns a budget that 200 other buffers have filled, and the function that empties them.
-func exhaustBudget() (_ *memory.Budget, free func()) {
+func exhaustBudget() (_ *footprint.Budget, free func()) {
 	const others, each = 200, testBudget/200 + 1
-	budget := memory.NewBudget(testBudget)
+	budget := footprint.NewBudget(testBudget)
 	for range others {
 		budget.RecordUse(0, each)
 	}

@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/internal/feed/memory"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/test/wait"
 )
@@ -422,7 +422,7 @@ func TestPass(t *testing.T) {
 // Messages that wait on a node without CPU time are blamed on the sink only if they still wait afterwards.
 func TestLackOfCPUIsNotBlamedOnTheSink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v, began := openWithBudget(t, memory.NewBudget(testBudget), FullBlock, brokenTargets["hangs"]), time.Now()
+		v, began := openWithBudget(t, footprint.NewBudget(testBudget), FullBlock, brokenTargets["hangs"]), time.Now()
 		v.buffer.held = limit.NewCPU(func() uint64 { return uint64(min(time.Since(began), time.Minute)) }).Bind(t.Context())
 		v.pushMessages(t.Context(), 1)
 		for _, want := range []string{resources.StateConnected, resources.StateSinkBlocked} {

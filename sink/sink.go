@@ -38,8 +38,8 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/pool"
-	"github.com/drm-cluster/drm/internal/feed/memory"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
@@ -90,7 +90,7 @@ type Set struct {
 	redis          *redisconn.Dialer
 	dir            string
 	meter          resources.Meter
-	budget         *memory.Budget
+	budget         *footprint.Budget
 	stdout         *sharedStdout
 	receive        target // the program's callback, or nil
 	files          pool.Pool[string, *sharedFile]
@@ -113,7 +113,7 @@ func NewSet(o Options) *Set {
 	}
 	return &Set{
 		clients: o.Clients, publish: o.Publish, checkTopicFull: o.Full, nats: o.NATS, redis: o.Redis, dir: o.Dir, meter: o.Meter,
-		budget: memory.FindProcessBudget(), stdout: newSharedStdout(o.Stdout), receive: o.findCallback(),
+		budget: footprint.FindProcessBudget(), stdout: newSharedStdout(o.Stdout), receive: o.findCallback(),
 	}
 }
 

@@ -19,7 +19,6 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
-	"github.com/drm-cluster/drm/internal/feed/memory"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/node/descriptors"
 	"github.com/drm-cluster/drm/internal/node/logs"
@@ -148,7 +147,7 @@ func (w *worker) serve(signals <-chan os.Signal, supervisorGone <-chan struct{},
 	defer servers.Wait()
 	defer stopServers()
 	failed := make(chan error, 3)
-	memory.SetRuntimeLimit()
+	footprint.SetRuntimeLimit()
 	servers.Go(func() { w.gc.Run(serving) })
 	if w.listener != nil {
 		files, _ := descriptors.Read() // the kinds report a limit that cannot be read

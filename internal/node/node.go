@@ -35,11 +35,11 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/build"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/control/history"
-	"github.com/drm-cluster/drm/internal/feed/memory"
 	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/internal/node/metrics"
 	"github.com/drm-cluster/drm/internal/node/page"
@@ -161,7 +161,7 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	n.book = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Restart: n.restartResource, Log: n.log})
 	operations := control.Config{Store: control.NewStore(n.store, n.clock), Kind: n.controlKind, Publish: n.publishEvents, TopicFull: n.topicFull}
 	if n.etcd != nil {
-		n.topics, n.publisher = events.Open(n.etcd, events.Options{Log: n.log, Memory: min(maxEventCacheBytes, memory.FindProcessBudget().Size()/2)}), events.NewPublisher(n.etcd)
+		n.topics, n.publisher = events.Open(n.etcd, events.Options{Log: n.log, Memory: min(maxEventCacheBytes, footprint.FindProcessBudget().Size()/2)}), events.NewPublisher(n.etcd)
 		operations.Prefix, operations.StoreError, operations.ReadOwn = n.etcd.Prefix(), n.etcd.Trouble, n.readOwnResource
 	} else {
 		n.publisher = events.NewMemoryPublisher(n.store)

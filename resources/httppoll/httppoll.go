@@ -49,7 +49,6 @@ import (
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/internal/feed/memory"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/stream"
@@ -136,7 +135,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 		return nil, cluster.Permanent(err)
 	}
 	p := &poller{ctx: ctx, spec: s, store: &store{spec: s, runState: r.kind.Book.Page(c), held: c.Held}}
-	p.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Spare: memory.FindResponseSpare()}
+	p.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Spare: footprint.FindResponseSpare()}
 	p.memory.Sink, p.memory.Host = nameSink(s, c.Spec)
 	p.store.sinkHash = shortHash(p.memory.Sink, s.Transform.String())
 	if err := p.store.load(r.kind.Book, c); err != nil {

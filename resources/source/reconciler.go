@@ -10,7 +10,6 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
-	"github.com/drm-cluster/drm/internal/feed/memory"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
@@ -52,7 +51,7 @@ func (r *Runner) newReconciler(ctx context.Context, c cluster.Claim) (*reconcile
 	}
 	h := &reconciler{Runner: r, ctx: ctx, claim: c, spec: s, runState: r.o.Book.Page(c)}
 	h.claim.Spec, h.claim.Past = nil, nil // no longer needed
-	h.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Spare: memory.FindResponseSpare()}
+	h.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Spare: footprint.FindResponseSpare()}
 	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
 	h.loop = r.o.Pulls.StreamLoop(ctx, &s.Spec, c, pull.Last{}, &stream.Stream{Options: new(stream.Defaults()), Memory: &h.memory})
 	return h, nil

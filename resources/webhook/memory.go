@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/feed/memory"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 )
 
 // The events that a run has queued or is reading count against the memory budget of the process, and against a smaller
@@ -30,10 +30,10 @@ const (
 )
 
 // newMemoryBudgets returns the budgets against which the queues and the requests of a node's webhooks count.
-func newMemoryBudgets() (queues []*memory.Budget, requests *memory.Budget) {
-	process := memory.FindProcessBudget()
-	readAhead := memory.NewBudget(min(maxReadAheadBytes, process.Size()/readAheadDivisor))
-	return []*memory.Budget{process, readAhead}, memory.NewBudget(process.Size() / requestDivisor)
+func newMemoryBudgets() (queues []*footprint.Budget, requests *footprint.Budget) {
+	process := footprint.FindProcessBudget()
+	readAhead := footprint.NewBudget(min(maxReadAheadBytes, process.Size()/readAheadDivisor))
+	return []*footprint.Budget{process, readAhead}, footprint.NewBudget(process.Size() / requestDivisor)
 }
 
 // measureEvent returns about how many bytes e takes.
@@ -66,18 +66,18 @@ func (u *memoryUse) recordSize(size int64) { u.eventSize = max(size, u.eventSize
 func (u *memoryUse) estimateRequest() int64 { return 2 * max(u.eventSize, eventOverhead) }
 
 // judgeReceiver returns the state that decides the run's share.
-func (r *reader) judgeReceiver(now time.Time) memory.SinkState {
+func (r *reader) judgeReceiver(now time.Time) footprint.SinkState {
 	switch l := r.lane; {
 	case l.disabled != nil || l.pacer.failures > 0 || now.Sub(r.use.movedAt) >= blockedAfter:
-		return memory.Blocked
+		return footprint.Blocked
 	case len(l.recentDeliveries) == 0:
-		return memory.Untried
+		return footprint.Untried
 	}
-	return memory.Working
+	return footprint.Working
 }
 
 // findShare returns the bytes that the run may hold ahead. The result is not positive if a reserve is used up.
-func (r *reader) findShare(state memory.SinkState) int64 {
+func (r *reader) findShare(state footprint.SinkState) int64 {
 	share := int64(maxQueueBytes)
 	for _, b := range r.memory {
 		share = min(share, max(b.Size()-b.Used()+r.use.charge, b.FindShare(state)))
@@ -119,7 +119,7 @@ func (r *reader) chargeQueue(now time.Time) {
 		u.position, u.movedAt = r.lane.position, now
 	}
 	state := r.judgeReceiver(now)
-	if state == memory.Blocked && r.stream == nil && u.reserved > 0 && !r.hasBacklog() {
+	if state == footprint.Blocked && r.stream == nil && u.reserved > 0 && !r.hasBacklog() {
 		u.reserved = 0 // the read has skipped all events
 	}
 	held := u.reserved
@@ -127,7 +127,7 @@ func (r *reader) chargeQueue(now time.Time) {
 		held += d.queuedBytes
 	}
 	keep := r.findShare(state)
-	if state != memory.Blocked {
+	if state != footprint.Blocked {
 		keep = held
 		for _, b := range r.memory {
 			keep = min(keep, u.charge+max(b.FindFree(), 0))

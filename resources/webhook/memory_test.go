@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/internal/feed/memory"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/wait"
 )
@@ -16,8 +16,8 @@ import (
 func TestHangingWebhooksGiveUpTheirMemory(t *testing.T) {
 	t.Parallel()
 	const size, count = 20_000, 12
-	r, budget := newRig(t, etcdtest.Start(t).Endpoints()), memory.NewBudget(50*size)
-	r.runner.memory = []*memory.Budget{budget}
+	r, budget := newRig(t, etcdtest.Start(t).Endpoints()), footprint.NewBudget(50*size)
+	r.runner.memory = []*footprint.Budget{budget}
 	for i := range count {
 		r.put("topics/t/"+eventID(i), `"`+strings.Repeat("x", size)+`"`)
 	}
@@ -46,8 +46,8 @@ func TestHangingWebhooksGiveUpTheirMemory(t *testing.T) {
 func TestAStreamIsDeliveredWithinAnyBudget(t *testing.T) {
 	for _, size := range []int64{0, 2000} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			s, budget := newStreamFixture(t), memory.NewBudget(size)
-			s.runner.memory = []*memory.Budget{budget}
+			s, budget := newStreamFixture(t), footprint.NewBudget(size)
+			s.runner.memory = []*footprint.Budget{budget}
 			for i := range 40 {
 				s.publish(eventID(i))
 			}
@@ -70,7 +70,7 @@ func TestAStreamIsDeliveredWithinAnyBudget(t *testing.T) {
 func TestRequestsInFlightKeepToTheirBudget(t *testing.T) {
 	t.Parallel()
 	const size, count = 100_000, 8
-	r, budget := newRig(t, etcdtest.Start(t).Endpoints()), memory.NewBudget(5*size)
+	r, budget := newRig(t, etcdtest.Start(t).Endpoints()), footprint.NewBudget(5*size)
 	r.runner.requestMemory = budget
 	for i := range count {
 		r.put("topics/large/"+eventID(i), `"`+strings.Repeat("x", size)+`"`)

@@ -47,10 +47,10 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/memory"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -94,8 +94,8 @@ type Runner struct {
 	intents  limit.Slots // see intent.go
 	notifier *notice.Notifier
 
-	memory        []*memory.Budget // of the events that are read ahead
-	requestMemory *memory.Budget
+	memory        []*footprint.Budget // of the events that are read ahead
+	requestMemory *footprint.Budget
 	lazy          *lazyCursors
 	parsed        parseCache
 }

@@ -61,7 +61,7 @@ var busyMutants = []mutant{
 	},
 	{
 		rule: "A feed whose sink works has room.", broken: "it gets only an equal share",
-		edits: []edit{{"sink/budget.go", "return memory.Working", "return memory.Blocked"}},
+		edits: []edit{{"sink/budget.go", "return footprint.Working", "return footprint.Blocked"}},
 		in:    "sink", test: "TestWorkingSinkDrawsOnTheReserve", output: `want no drop`,
 	},
 	{

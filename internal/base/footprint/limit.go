@@ -1,5 +1,4 @@
-// Package memory finds out how much memory the process may use, and divides a part of it among the buffers of feeds.
-package memory
+package footprint
 
 import (
 	"math"
