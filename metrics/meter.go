@@ -30,7 +30,7 @@ type resourceMetrics struct {
 
 // newResourceMetrics registers the metrics of resources and sinks, with series for each of kinds.
 func newResourceMetrics(with promauto.Factory, kinds []string) resourceMetrics {
-	budget := footprint.FindProcessBudget()
+	budget := footprint.ProcessBudget()
 	with.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "drm_buffered_bytes", Help: "Memory that the messages in the buffers of this process take.",
 	}, func() float64 { return float64(budget.Used()) })

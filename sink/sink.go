@@ -113,7 +113,7 @@ func NewSet(o Options) *Set {
 	}
 	return &Set{
 		clients: o.Clients, publish: o.Publish, checkTopicFull: o.Full, nats: o.NATS, redis: o.Redis, dir: o.Dir, meter: o.Meter,
-		budget: footprint.FindProcessBudget(), stdout: newSharedStdout(o.Stdout), receive: o.findCallback(),
+		budget: footprint.ProcessBudget(), stdout: newSharedStdout(o.Stdout), receive: o.findCallback(),
 	}
 }
 

@@ -161,7 +161,7 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	n.book = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Restart: n.restartResource, Log: n.log})
 	operations := control.Config{Store: control.NewStore(n.store, n.clock), Kind: n.controlKind, Publish: n.publishEvents, TopicFull: n.topicFull}
 	if n.etcd != nil {
-		n.topics, n.publisher = events.Open(n.etcd, events.Options{Log: n.log, Memory: min(maxEventCacheBytes, footprint.FindProcessBudget().Size()/2)}), events.NewPublisher(n.etcd)
+		n.topics, n.publisher = events.Open(n.etcd, events.Options{Log: n.log, Memory: footprint.EventCacheSize()}), events.NewPublisher(n.etcd)
 		operations.Prefix, operations.StoreError, operations.ReadOwn = n.etcd.Prefix(), n.etcd.Trouble, n.readOwnResource
 	} else {
 		n.publisher = events.NewMemoryPublisher(n.store)
@@ -310,6 +310,3 @@ func (n *Node) releaseAll() error {
 }
 
 func (n *Node) isClosed() bool { return times.IsClosed(n.closed) }
-
-// maxEventCacheBytes is the size of the cache of events in a process with enough memory.
-const maxEventCacheBytes = 64 << 20

@@ -14,7 +14,7 @@ import (
 const (
 	// batchSize is the number of items that are delivered and then recorded together. It bounds the duplicates after a
 	// crash in the middle of a long list.
-	batchSize = 1000
+	batchSize = pipeline.FlushCount
 	// batchBytes ends a batch of large items early.
 	batchBytes = 2 << 20
 )

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/lazy"
 	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/relink"
@@ -202,6 +203,11 @@ func (c *connection) queueEvent(e pull.Event) error {
 	if err := c.spec.checkCursor(a, e.Name, nil); err != nil {
 		return err
 	}
+	endTurn := func() {}
+	if c.spec.needsParsedBody() {
+		endTurn = feed.AwaitParsing(e.Data)
+	}
+	defer endTurn()
 	p, value, err := c.parseEvent(a, e)
 	if refused := c.spec.evaluateError(p); refused != nil {
 		c.reportsError = true
@@ -211,20 +217,26 @@ func (c *connection) queueEvent(e pull.Event) error {
 	case err != nil:
 		c.endGap()
 		feed.Drop(resources.DropExpression, err, c.stream.Watermark.FindGapStart())
-		err = nil
+		c.extractCursor(p)
 	case p.ids != nil:
 		c.endGap()
-		err = c.out.queueItems(p, c.out.resolveIDs(p))
+		ids := c.out.resolveIDs(p)
+		endTurn()
+		c.updateReplays()
+		if err := c.out.queueItems(p, ids); err != nil {
+			return err
+		}
+		c.extractCursor(p)
 	default:
-		if batch := c.makeItems(p, e, id, value); !batch.IsEmpty() {
+		batch := c.makeItems(p, e, id, value)
+		c.extractCursor(p) // now, so that p is not kept while the sink is awaited
+		if endTurn(); !batch.IsEmpty() {
 			c.endGap()
+			c.updateReplays()
 			_, _ = feed.Queue(&batch) // it fails only after the run has ended, which Flush reports
 		}
 	}
-	if err == nil {
-		c.extractCursor(p)
-	}
-	return err
+	return nil
 }
 
 // makeItems applies the rules to an event that is not deduplicated. id is the result of identifyEvent.
@@ -261,7 +273,7 @@ func (c *connection) parseEvent(a *pull.Answer, e pull.Event) (p *page, value an
 	case s.Format == formatXML:
 		value, err = s.parseBody(p)
 	default:
-		value = resources.ParseData(e.Data)
+		value = s.parseEventData(e.Data)
 	}
 	p.Data, p.Items = value, []any{value}
 	if resources.IsJSON(e.Data) {
@@ -280,6 +292,16 @@ func (c *connection) parseEvent(a *pull.Answer, e pull.Event) (p *page, value an
 	return p, value, err
 }
 
+// parseEventData is resources.ParseData, except that it leaves a list unparsed that will be kept while the sink is awaited.
+func (s *spec) parseEventData(data []byte) any {
+	if s.Emit == emitItems && len(data) >= lazy.LargeSize {
+		if value, err := lazy.ParseJSON(data, int(s.MaxBody)); err == nil {
+			return value
+		}
+	}
+	return resources.ParseData(data)
+}
+
 // listEventItems returns the items of an event.
 func (c *connection) listEventItems(p *page) ([]any, error) {
 	if c.spec.Format == formatXML {
@@ -287,6 +309,14 @@ func (c *connection) listEventItems(p *page) ([]any, error) {
 	}
 	result, err := p.evaluate(c.spec.Items)
 	return c.out.feed.ListItems(p.Data, result, err)
+}
+
+// updateReplays tells the feed whether the events so far would come again. It must precede each wait for the sink. The
+// next run asks for the events after the old position, so the first events of a stream can't be replayed.
+func (c *connection) updateReplays() {
+	old, now := &c.out.store.record, &c.out.record
+	hadCursor, ids := old.Cursor != "" && now.Cursor != c.spec.Cursor.Initial, &now.Stream.IDs
+	c.out.feed.SetReplays(now.EventID != "" && old.EventID != "" && !ids.Repeats && !ids.Trailing || hadCursor)
 }
 
 // commit delivers the queued messages, and then stores the position or schedules that.
@@ -298,9 +328,7 @@ func (c *connection) commit() error {
 	if moved && !(c.awaited && c.identifier.Continues(now.EventID)) { // the next run would resume from there, and see no gap
 		c.endGap()
 	}
-	// The next run asks for the events after the old position, so the first events of a stream can't be replayed.
-	hadCursor := old.Cursor != "" && now.Cursor != c.spec.Cursor.Initial
-	out.feed.SetReplays(now.EventID != "" && old.EventID != "" && !is.Repeats && !is.Trailing || hadCursor)
+	c.updateReplays()
 	// Without its first id on record, a successor could give that id to another event.
 	if len(store.unsettled)+len(out.refresh) > 0 || (was.Highest == "") != (is.Highest == "") {
 		if err := out.deliverAndRecord(now); err != nil || out.listed < batchSize && time.Since(out.startedAt) < store.window.ttl/4 {

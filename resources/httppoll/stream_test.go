@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/lazy"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -366,4 +367,13 @@ func TestStreamResumesFromAnOlderRecord(t *testing.T) {
 		t.Errorf("%v; the request had %v", err, s.lastRequest().Header)
 	}
 	rig.awaitOutput("8=8")
+}
+
+// A list above lazy.LargeSize is deduplicated like a small one.
+func TestItemsOfALargeEvent(t *testing.T) {
+	const rows = `{"id":"a","n":{"z":1,"y":2}},{"id":"b","n":3}`
+	rig, padding := newRig(t), strings.Repeat(" ", lazy.LargeSize)
+	s := serve(t, keepOpen(sendEvents("data: ["+rows+padding+"]\n\ndata: ["+rows+`,{"id":"c","n":4}`+padding+"]\n\n")))
+	rig.startRun(rig.claim("large", s.spec(t, `, "stream": "sse", "emit": "items", "items": "data", "id": "data.id", "transform": "data.n"`)))
+	rig.awaitOutput(`a={"z":1,"y":2} b=3 c=4`)
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/base/tcp"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/stream"
@@ -66,7 +65,7 @@ func (x *exchange) run(ctx context.Context) error {
 		x.stream.Memory.Release() // a probe may have acquired it
 	}
 	if x.stream.Feed != nil {
-		x.stream.Feed.WatchConnection(tcp.NewProbe(x.conn))
+		x.stream.Feed.WatchSocket(x.conn)
 	}
 	x.set.o.Meter.Connect(x.claim.Key.Kind, resources.ConnectOK)
 	defer limit.FindProcessor(ctx).Continue(ctx)

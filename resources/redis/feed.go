@@ -94,13 +94,16 @@ func (f *feed) isTooLong(data []byte) bool { return data == nil || len(data) > i
 func (f *feed) queueItem(i item) {
 	f.out.CountMessage()
 	f.out.RecordMessage(time.Now(), i.channel, i.data)
-	var env exprEnv
+	env, endTurn := exprEnv{}, func() {}
 	if f.spec.NeedsData() {
+		endTurn = f.out.AwaitParsing(i.data)
 		env = exprEnv{Channel: i.channel, Pattern: i.pattern, ID: i.id, Time: time.Now(), Data: expr.ParseData(i.data, f.spec.members)}
 	}
 	var items [1]pipeline.Item // enough for most messages
 	whole := pipeline.Item{ID: i.id, Type: "drm.redis.message", Subject: i.channel, Data: i.data, Since: i.since}
-	_, _ = f.out.Queue(new(f.spec.Apply(f.out, items[:0], whole, env.Data, env)))
+	batch := f.spec.Apply(f.out, items[:0], whole, env.Data, env)
+	endTurn()
+	_, _ = f.out.Queue(&batch)
 }
 
 // dropTooLong accounts for a message that exceeds max_payload. note is appended to the reason.

@@ -51,7 +51,7 @@ func (r *Runner) newReconciler(ctx context.Context, c cluster.Claim) (*reconcile
 	}
 	h := &reconciler{Runner: r, ctx: ctx, claim: c, spec: s, runState: r.o.Book.Page(c)}
 	h.claim.Spec, h.claim.Past = nil, nil // no longer needed
-	h.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Spare: footprint.FindResponseSpare()}
+	h.memory = footprint.NewReservation()
 	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
 	h.loop = r.o.Pulls.StreamLoop(ctx, &s.Spec, c, pull.Last{}, &stream.Stream{Options: new(stream.Defaults()), Memory: &h.memory})
 	return h, nil

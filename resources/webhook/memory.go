@@ -17,10 +17,6 @@ import (
 // Requests in flight can't be dropped, so they have a budget of their own, which hanging receivers can fill without
 // taking memory from feeds. A run may always make one request, and as many more as fit into its share.
 const (
-	// The webhooks' budget is maxReadAheadBytes, and at most the process's divided by readAheadDivisor.
-	maxReadAheadBytes, readAheadDivisor = 16 << 20, 4
-	// requestDivisor is the ratio of the process's budget to that of the requests in flight.
-	requestDivisor = 4
 	// maxQueueBytes limits the share of one run.
 	maxQueueBytes = 4 << 20
 	// blockedAfter is how long a queue must stand still for its run to count as blocked.
@@ -28,13 +24,6 @@ const (
 	// eventOverhead is about the memory of an event without its content.
 	eventOverhead = 400
 )
-
-// newMemoryBudgets returns the budgets against which the queues and the requests of a node's webhooks count.
-func newMemoryBudgets() (queues []*footprint.Budget, requests *footprint.Budget) {
-	process := footprint.FindProcessBudget()
-	readAhead := footprint.NewBudget(min(maxReadAheadBytes, process.Size()/readAheadDivisor))
-	return []*footprint.Budget{process, readAhead}, footprint.NewBudget(process.Size() / requestDivisor)
-}
 
 // measureEvent returns about how many bytes e takes.
 func measureEvent(e *events.Event) int64 {

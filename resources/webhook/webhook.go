@@ -108,7 +108,7 @@ func New(o Options) *Runner {
 	if o.Budgets == nil {
 		o.Budgets = resources.NewBudgets(func() int { return 1 }, o.Meter)
 	}
-	queueMemory, requestMemory := newMemoryBudgets()
+	queueMemory, requestMemory := footprint.NewWebhookBudgets()
 	return &Runner{
 		budgets: o.Budgets, log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS, intents: limit.NewSlots(maxUnwrittenIntents),
 		agent: o.Agent, host: o.Host, meter: o.Meter, logger: o.Logger, notifier: notice.NewNotifier(o.Book, o.Publish, o.Logger),

@@ -30,9 +30,9 @@ func (s *spec) compileControl() error {
 }
 
 // applyControlRules performs the actions of the control rules that match m. An error ends the connection.
-func (s *session) applyControlRules(m received, values exprEnv) error {
+func (s *session) applyControlRules(m received) error {
 	for i, c := range s.spec.Control {
-		matches, err := c.When.Eval(relink.Answer{Data: values.Data, Resume: values.Resume})
+		matches, err := c.When.Eval(relink.Answer{Data: m.values.Data, Resume: m.values.Resume})
 		if err != nil && c.Do != relink.Action { // such a rule may be meant for responses
 			s.logExprError(fmt.Errorf("evaluate control[%d].when: %w", i, err))
 		}

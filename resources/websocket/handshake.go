@@ -82,7 +82,7 @@ func (s *session) awaitStep(i int, step *handshakeStep) (any, error) {
 	var exprErr error
 	var others unexpectedMessages
 	for {
-		m, values, err := s.readMessage()
+		m, err := s.readMessage()
 		if isTimeout(err) && s.writeFailure.Load() == nil {
 			cause := newFailure(pipeline.RetryBackoff, "handshake[%d]: the expected message did not arrive within %s", i, timeout)
 			if exprErr != nil {
@@ -94,29 +94,30 @@ func (s *session) awaitStep(i int, step *handshakeStep) (any, error) {
 			return nil, others.explainFailure(i, s.classifyError(err))
 		}
 		if m.isPong {
-			if err := s.handleMessage(m, values); err != nil {
+			if err := s.handleMessage(&m); err != nil {
 				return nil, err
 			}
 			continue
 		}
 		if !step.Fatal.Empty() {
-			if fatal, err := step.Fatal.Eval(values); err == nil && fatal {
+			if fatal, err := step.Fatal.Eval(m.values); err == nil && fatal {
+				m.endTurn()
 				return nil, newFailure(pipeline.RetryNever, "handshake[%d]: the server sent a message that matches fatal; see secrets, headers and auth%s", i,
 					quoteReason(m))
 			}
 		}
-		expected, err := step.Expect.Eval(values)
+		expected, err := step.Expect.Eval(m.values)
 		if err != nil {
 			exprErr = err
 		}
 		if expected && !step.Deliver {
 			m.expectedBy = step
 		}
-		if err := s.handleMessage(m, values); err != nil {
+		if err := s.handleMessage(&m); err != nil {
 			return nil, err
 		}
 		if expected {
-			return values.Data, nil
+			return m.values.Data, nil
 		}
 		others.add(m)
 	}
@@ -130,7 +131,7 @@ type unexpectedMessages struct {
 }
 
 func (u *unexpectedMessages) add(m received) {
-	if u.count == 0 {
+	if m.values = (exprEnv{}); u.count == 0 { // only the text is quoted
 		u.first = m
 	}
 	u.last, u.count = m, u.count+1

@@ -8,9 +8,11 @@ import (
 	"slices"
 	"time"
 	"unicode/utf8"
+	"weak"
 
 	"github.com/gorilla/websocket"
 
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/expr"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
@@ -19,49 +21,56 @@ import (
 
 // received is one message from the server.
 type received struct {
-	data   []byte
-	text   bool
-	isPong bool // it matches ping.pong and carries no data
+	data    []byte
+	text    bool
+	isPong  bool // it matches ping.pong and carries no data
+	values  exprEnv
+	endTurn func() // of pipeline.Feed.AwaitParsing; makeItems calls it
 
 	expectedBy *handshakeStep // the handshake step that consumes it as a greeting; nil for other messages
 }
 
-// readMessage waits for the next message, and returns it and its expression variables.
-func (s *session) readMessage() (received, exprEnv, error) {
+// readMessage waits for the next message that is not skipped.
+func (s *session) readMessage() (m received, err error) {
 	before := s.heardAt
+	for m, err = s.readFrames(); errors.Is(err, errSkipped); m, err = s.readFrames() {
+		before = s.heardAt
+	}
+	if err != nil {
+		return received{}, err
+	}
+	if m.data, m.text, err = s.spec.inflate(m.data, m.text); err != nil {
+		s.logExprError(err)
+	}
+	if m.endTurn = func() {}; s.spec.parses {
+		m.values.Resume = s.resume.values()
+		s.parseMessage(&m)
+	}
+	if m.isPong = s.isPong(m.values); m.isPong {
+		s.heardAt = before // pongs do not reset idle_timeout
+		return m, nil
+	}
+	s.feed.CountMessage()
+	if m.text && s.spec.ValidateUTF8 && !utf8.Valid(m.data) {
+		m.endTurn()
+		cause := newFailure(pipeline.RetryMax, "received a text message that is not valid UTF-8; set validate_utf8 to false to accept it")
+		s.feed.CountLoss(resources.DropInvalidUTF8, 1, cause)
+		s.sendClose(websocket.CloseInvalidFramePayloadData)
+		return received{}, cause
+	}
+	return m, nil
+}
+
+// readFrames waits for the next message, and returns only its data and type.
+func (s *session) readFrames() (received, error) {
 	kind, reader, err := s.conn.NextReader()
 	if err != nil {
-		return received{}, exprEnv{}, err
+		return received{}, err
 	}
 	s.greeted, s.transport.inMessage = true, true
 	data, err := s.readAll(reader)
 	s.transport.inMessage = err != nil && !errors.Is(err, errSkipped)
-	if errors.Is(err, errSkipped) {
-		return s.readMessage()
-	}
-	if err != nil {
-		return received{}, exprEnv{}, err
-	}
-	text := kind == websocket.TextMessage
-	if data, text, err = s.spec.inflate(data, text); err != nil {
-		s.logExprError(err)
-	}
-	var values exprEnv
-	if s.spec.parses {
-		values = exprEnv{Data: s.parseData(data), Resume: s.resume.values()}
-	}
-	if s.isPong(values) {
-		s.heardAt = before // pongs do not reset idle_timeout
-		return received{data: data, text: text, isPong: true}, values, nil
-	}
-	s.feed.CountMessage()
-	if text && s.spec.ValidateUTF8 && !utf8.Valid(data) {
-		cause := newFailure(pipeline.RetryMax, "received a text message that is not valid UTF-8; set validate_utf8 to false to accept it")
-		s.feed.CountLoss(resources.DropInvalidUTF8, 1, cause)
-		s.sendClose(websocket.CloseInvalidFramePayloadData)
-		return received{}, exprEnv{}, cause
-	}
-	return received{data: data, text: text}, values, nil
+	return received{data: data, text: kind == websocket.TextMessage}, err
 }
 
 // isPong reports whether a message matches ping.pong. An expression error counts as false and is not logged, because
@@ -148,7 +157,7 @@ func (s *session) readDeadline() time.Time {
 }
 
 // extendDeadlines postpones the handshake step's deadline and the final read deadline by d, the time that the reader
-// was blocked on a full buffer.
+// waited for room or for a turn.
 func (s *session) extendDeadlines(d time.Duration) {
 	s.transport.extendLimit(d)
 	if !s.stepDeadline.IsZero() {
@@ -183,18 +192,27 @@ func (s *spec) listMembers() []string {
 	return s.ListMembers(s.listProtocolExpressions()...)
 }
 
-// parseData returns the value that expressions see of a message.
-func (s *session) parseData(data []byte) any {
-	if !s.established {
-		return expr.ParseData(data, nil)
+// parseMessage sets the value that expressions see of m. That begins a turn for a large message.
+func (s *session) parseMessage(m *received) {
+	if m.isLarge() {
+		begun := time.Now()
+		m.endTurn = s.feed.AwaitParsing(m.data)
+		s.extendDeadlines(time.Since(begun))
 	}
-	return expr.ParseData(data, s.spec.members)
+	if s.established {
+		m.values.Data = expr.ParseData(m.data, s.spec.members)
+	} else {
+		m.values.Data = expr.ParseData(m.data, nil)
+	}
 }
+
+func (m *received) isLarge() bool { return len(m.data) >= footprint.LargeMessage }
 
 // makeItems returns the items of a message for the sink, appended to the empty slice to. Of a greeting, only the data
 // that came with it is delivered.
-func (s *session) makeItems(to []pipeline.Item, m received, values exprEnv) pipeline.Batch {
-	whole := pipeline.Item{Type: "drm.websocket.message", Data: m.data, Since: s.transport.watermark.FindGapStart()}
+func (s *session) makeItems(to []pipeline.Item, m *received) pipeline.Batch {
+	defer m.endTurn()
+	whole, values := pipeline.Item{Type: "drm.websocket.message", Data: m.data, Since: s.transport.watermark.FindGapStart()}, m.values
 	if !m.text {
 		whole.ContentType = resources.ContentBytes
 	}
@@ -216,16 +234,30 @@ type queued struct {
 }
 
 // queueItems passes the items of m to the pipeline. It blocks while the buffer is full, if the spec says so.
-func (s *session) queueItems(m received, b *pipeline.Batch) (q queued, err error) {
-	q = queued{items: len(b.Items), complete: true}
+func (s *session) queueItems(m *received, b *pipeline.Batch) (q queued, err error) {
+	q = queued{items: b.Len, complete: true}
 	if m.isPong {
 		return q, nil
 	}
 	if m.expectedBy == nil || !b.IsEmpty() {
 		s.feed.RecordMessage(s.heardAt, "", m.data)
 	}
+	if m.isLarge() && m.values.Data != nil { // parsed, it is too large to be kept while the sink is awaited
+		defer s.restoreValue(m, weak.Make(new(m.values.Data)))
+		m.values.Data = nil
+	}
 	begun := time.Now()
 	q.complete, err = s.feed.Queue(b)
 	s.extendDeadlines(time.Since(begun))
 	return q, err
+}
+
+// restoreValue gives m its parsed value back. If a garbage collection has taken that, it is parsed again if it is needed.
+func (s *session) restoreValue(m *received, parsed weak.Pointer[any]) {
+	if value := parsed.Value(); value != nil {
+		m.values.Data = *value
+	} else if !s.established || len(s.spec.Reply)+len(s.spec.Control) > 0 || !s.spec.Ping.From.Empty() {
+		s.parseMessage(m)
+		m.endTurn()
+	}
 }

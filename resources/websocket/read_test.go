@@ -22,6 +22,7 @@ import (
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // Text, JSON, binary and fragmented messages arrive in order, in envelopes with epoch, sequence number and node.
@@ -103,6 +104,67 @@ func TestTooBigToResume(t *testing.T) {
 		if e := h.nextEvent(); !strings.Contains(fmt.Sprint(e["data"]), want) {
 			t.Errorf("received %v; want %s", e, want)
 		}
+	}
+}
+
+func TestSkippedMessagesLeaveNothingBehind(t *testing.T) {
+	const count = 100_000
+	sent := make(chan struct{}, 1)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		conn.SetPongHandler(func(string) error { sent <- struct{}{}; return nil })
+		_, _ = conn.NetConn().Write([]byte(strings.Repeat("\x81\x02no", count)))
+		_ = conn.WriteControl(websocket.PingMessage, nil, noDeadline)
+		_ = readUntilClosed(conn)
+	})
+	s := newStateFixture(t)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	h := launch(t, setup{
+		url: url, fields: `, "max_message_size": "1B", "emit_gaps": false, "resume": {"capture": {"seq": "data.seq"}, "send": "${resume.seq}"}`,
+		book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}),
+	})
+	wait.Until(t, "all messages are read", func() bool {
+		for len(h.conditions) > 0 {
+			<-h.conditions
+		}
+		return len(sent) > 0
+	})
+	runtime.ReadMemStats(&after)
+	if got := h.count.of(h.count.dropped, resources.DropTooBig); got != count || after.StackInuse > before.StackInuse+8<<20 {
+		t.Errorf("want %d skipped messages and small stacks, got %d and %d MiB", count, got, after.StackInuse>>20)
+	}
+}
+
+// A list that waits for the sink is not kept parsed, and is still answered afterwards.
+func TestLargeMessageWaitsUnparsed(t *testing.T) {
+	const rows = 8000
+	replies := make(chan string, 1)
+	message := `{"rows":[` + strings.Repeat(`{"a":{"b":{"c":{}}}},`, rows-1) + `"last"]}`
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, message)
+		_, reply, _ := conn.ReadMessage()
+		replies <- string(reply)
+		_ = readUntilClosed(conn)
+	})
+	measureHeap := func() int {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int(stats.HeapAlloc)
+	}
+	var h *testRun
+	stdout, open := blockedStdout(&h)
+	defer open()
+	before := measureHeap()
+	h = startWith(t, url, `, "items": "data.rows", "buffer": {"max_messages": 10},
+		"reply": {"when": "len(data.rows) > 1", "send": "${last(data.rows)}", "after": "read"}`, stdout, nil)
+	h.awaitState(resources.StateSinkBlocked)
+	if kept, most := measureHeap()-before, 3<<20; kept > most { // the test's own channels take 2 MiB
+		t.Errorf("want at most %d bytes kept for a message of %d, got %d", most, len(message), kept)
+	}
+	open()
+	if got := receive(t, replies, "no reply came"); got != "last" {
+		t.Errorf("want the reply last, got %q", got)
 	}
 }
 

@@ -34,12 +34,13 @@ func (sock *socket) finishReplacement(s *session) error {
 		return nil
 	}
 	var m received
-	var values exprEnv
 	var err error
 	arrived := make(chan struct{})
 	go func() {
 		defer close(arrived)
-		m, values, err = s.readMessage()
+		if m, err = s.readMessage(); err == nil {
+			m.endTurn() // the old session may need one
+		}
 	}()
 	select {
 	case <-arrived:
@@ -49,7 +50,7 @@ func (sock *socket) finishReplacement(s *session) error {
 	if <-arrived; err != nil {
 		return err
 	}
-	return s.step(func() error { return s.handleMessage(m, values) })
+	return s.step(func() error { return s.handleMessage(&m) })
 }
 
 // drainAndClose delivers the messages that still arrive on a replaced connection, acknowledges them, and closes it.
@@ -59,16 +60,16 @@ func (s *session) drainAndClose() {
 	s.transport.limitReading(greetingTimeout)
 	s.transport.getDeadline = func() time.Time { return time.Now().Add(oldConnQuietTimeout) }
 	for {
-		m, values, err := s.readMessage()
+		m, err := s.readMessage()
 		if err != nil {
 			return
 		}
 		err = s.step(func() error {
-			q, err := s.queueItems(m, new(s.makeItems(nil, m, values)))
+			q, err := s.queueItems(&m, new(s.makeItems(nil, &m)))
 			if err != nil {
 				return err
 			}
-			return s.sendReplies(values, q)
+			return s.sendReplies(m.values, q)
 		})
 		if err != nil {
 			return

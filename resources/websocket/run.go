@@ -14,7 +14,6 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/base/tcp"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -169,7 +168,7 @@ func (sock *socket) openSession() (*session, *failure) {
 		return nil, cause
 	}
 	sock.live.Store(s) // first, so that a client that sees "connected" can send
-	sock.feed.WatchConnection(tcp.NewProbe(transport.Conn))
+	sock.feed.WatchSocket(transport.Conn)
 	sock.connector.ShowConnected("resumed", s.resumed)
 	s.startAlarms()
 	return s, nil

@@ -124,11 +124,11 @@ func (s *session) finish(err error) *failure {
 // readMessages handles messages until the connection fails.
 func (s *session) readMessages() error {
 	for {
-		m, values, err := s.readMessage()
+		m, err := s.readMessage()
 		if err != nil {
 			return err
 		}
-		if err := s.step(func() error { return s.handleMessage(m, values) }); err != nil {
+		if err := s.step(func() error { return s.handleMessage(&m) }); err != nil {
 			return err
 		}
 		if !m.isPong {
@@ -139,10 +139,10 @@ func (s *session) readMessages() error {
 
 // handleMessage queues a message for the sink, captures values from it, replies to it, and applies the control rules.
 // Replies see the values that the message has captured. Control rules see the earlier ones, to compare it with.
-func (s *session) handleMessage(m received, values exprEnv) error {
+func (s *session) handleMessage(m *received) error {
 	var items [1]pipeline.Item // enough for most messages
-	batch := s.makeItems(items[:0], m, values)
-	captured := s.resume.evaluate(values)
+	batch := s.makeItems(items[:0], m)
+	captured := s.resume.evaluate(m.values)
 	s.judgeResume(captured, !batch.IsEmpty())
 	if !batch.IsEmpty() {
 		s.reportGapBeforeItems()
@@ -151,12 +151,12 @@ func (s *session) handleMessage(m received, values exprEnv) error {
 	if err != nil || !s.spec.parses {
 		return err
 	}
-	s.updatePingInterval(values)
+	s.updatePingInterval(m.values)
 	s.recordCaptured(captured)
-	if err := s.sendReplies(exprEnv{Data: values.Data, Resume: s.resume.values()}, q); err != nil {
+	if err := s.sendReplies(exprEnv{Data: m.values.Data, Resume: s.resume.values()}, q); err != nil {
 		return err
 	}
-	return s.applyControlRules(m, values)
+	return s.applyControlRules(*m)
 }
 
 // evalCondition reports whether x is true. An error probably means a message of another type, so it counts as false and

@@ -65,6 +65,16 @@ var busyMutants = []mutant{
 		in:    "sink", test: "TestWorkingSinkDrawsOnTheReserve", output: `want no drop`,
 	},
 	{
+		rule: "A message that waits for the sink is not kept parsed.", broken: "a websocket keeps its value",
+		edits: []edit{{"resources/websocket/read.go", "\t\tm.values.Data = nil\n", ""}},
+		in:    "resources/websocket", test: "TestLargeMessageWaitsUnparsed", output: `bytes kept`,
+	},
+	{
+		rule: "Sockets count until they have been read.", broken: "only while the sink is blocked",
+		edits: []edit{{"internal/base/footprint/limit.go", "!isBlocked && unread == 0", "!isBlocked"}},
+		in:    "internal/base/footprint", test: "TestSocketCountsUntilItHasBeenRead", output: `after the sink has returned`,
+	},
+	{
 		rule: "Rejected messages count against the budget.", broken: "probes ignore it",
 		edits: []edit{{"sink/rejection.go", " && d.canAffordSuspects()", ""}},
 		in:    "sink", test: "TestRejectedMessagesCountAgainstTheBudget", output: `want at most 20`,

@@ -16,6 +16,6 @@
 //   - No resource is invalid, fails or is the subject of a notice, except for the outage itself.
 //   - No refresh token and no lease is lost.
 //
-// Further scenarios flood connections that are already open (flood.go). The node must keep its leases, its connections,
-// its messages and its memory limit, and say that it lacks CPU time.
+// Further scenarios flood connections that are already open (flood.go). The node must keep its leases, its connections
+// and its messages, say that it lacks CPU time, and stay within its memory, sockets included (memory.go).
 package overload

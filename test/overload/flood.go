@@ -29,7 +29,7 @@ const marker = "celsius"
 
 // flood is one node with one core, and a server whose open connections send it backlogs. The server has these routes:
 //
-//	/ws, /sse   send the parameter count of messages, padded to size, once begun is closed
+//	/ws, /sse   send the parameter count of messages, padded to size, once begun is closed; with rows, each is a list
 //	/sink       counts the messages that it gets
 //	/flaky      the same, but it answers 503 while isDown is set
 type flood struct {
@@ -99,8 +99,13 @@ func (f *flood) sendBacklog(r *http.Request, send func(message []byte) error) {
 	}
 	count, _ := strconv.Atoi(r.FormValue("count"))
 	size, _ := strconv.Atoi(r.FormValue("size"))
+	rows, _ := strconv.Atoi(r.FormValue("rows"))
 	for seq := 1; seq <= count; seq++ {
-		if send(formatMessage(seq, size)) != nil {
+		message := formatMessage(seq, size)
+		if rows > 0 {
+			message = formatList(rows)
+		}
+		if send(message) != nil {
 			return
 		}
 	}
@@ -109,6 +114,14 @@ func (f *flood) sendBacklog(r *http.Request, send func(message []byte) error) {
 
 func formatMessage(seq, size int) []byte {
 	return fmt.Appendf(nil, `{"seq":%d,%q:"%s"}`, seq, marker, strings.Repeat("1", size))
+}
+
+func formatList(rows int) []byte {
+	list := []byte("[")
+	for seq := range rows {
+		list = append(append(list, formatMessage(seq, 0)...), ',')
+	}
+	return append(list[:len(list)-1], ']')
 }
 
 // newFeed returns the spec of a websocket or an event stream with a backlog, and with a sink at the given path.
@@ -186,33 +199,4 @@ func playBurst(t *testing.T, program string, k *kind) {
 	if !bytes.Contains(report, []byte("node n0 lacks CPU time")) {
 		t.Errorf("want drm doctor to report the lack of CPU time, got:\n%s", report)
 	}
-}
-
-// playMemoryLimit sends twice the node's memory to feeds whose sink is down, each within its own buffer's limits.
-func playMemoryLimit(t *testing.T, program string) {
-	const feeds, backlog, size, healthyBacklog, limit = 100, 1000, 2600, 500, 128 << 20
-	f := startFlood(t, program, fmt.Sprint("GOMEMLIMIT=", limit/10*9))
-	watchMemory := func(read func() int64) func() int64 {
-		return func() int64 {
-			if used := fleet.ReadMemory(f.node.Worker.PID, "RssAnon"); used > limit {
-				t.Fatalf("want the worker to stay within %d MiB, got %d", limit>>20, used>>20)
-			}
-			return read()
-		}
-	}
-	readBuffered := func() int64 {
-		values, err := f.node.Metrics(t.Context())
-		must(t, err)
-		return int64(values["drm_buffered_bytes"])
-	}
-	f.isDown.Store(true)
-	f.putCopies(websockets, "blocked", feeds, f.newFeed(websockets, backlog, size, "/flaky"))
-	f.awaitCount("the feeds connect", feeds, f.opened.Load)
-	close(f.begun)
-	f.awaitCount("the buffers fill", limit/5, watchMemory(readBuffered))
-	f.putCopies(websockets, "healthy", 1, f.newFeed(websockets, healthyBacklog, size, "/sink"))
-	f.awaitCount("a feed whose sink works delivers", healthyBacklog, watchMemory(f.delivered.Load))
-	f.isDown.Store(false)
-	f.awaitCount("all messages arrive", healthyBacklog+feeds*backlog, watchMemory(f.delivered.Load))
-	wait.Until(t, "the buffers are empty", func() bool { return readBuffered() == 0 })
 }

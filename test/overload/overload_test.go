@@ -52,6 +52,11 @@ func TestOverload(t *testing.T) {
 			})
 		}
 	}
-	// This scenario runs alone. Its server would keep the providers in this process from the CPU for seconds.
-	t.Run("memory-websockets", func(t *testing.T) { playMemoryLimit(t, program) })
+	// These scenarios run alone. Their server would keep the providers in this process from the CPU for seconds.
+	t.Run("memory-websockets", func(t *testing.T) { playFullBuffers(t, program) })
+	for _, k := range []*kind{websockets, streams} {
+		if k == websockets || *allFlag {
+			t.Run("snapshots-"+k.name, func(t *testing.T) { playSnapshots(t, program, k) })
+		}
+	}
 }

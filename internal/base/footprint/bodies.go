@@ -42,6 +42,8 @@ var errLongWait = errors.New("waiting for memory: other large responses are bein
 // may refuse only them. That time doubles with each further budget, so an outage of an hour costs about ten.
 // Stalled responses beyond Reservation.Spare do the same for all sinks of their host, which is then probably down.
 type Bodies struct {
+	measureBudget func() int // nil means bodyBudget
+
 	mu       sync.Mutex
 	holders  []*Reservation
 	waiters  []*Reservation // by dueAt
@@ -49,8 +51,8 @@ type Bodies struct {
 	admitted chan struct{}  // wakes the GCTuner; may be nil
 }
 
-// ProcessBodies admits the responses of all polls of this process.
-var ProcessBodies = Bodies{admitted: make(chan struct{}, 1)}
+// processBodies admits the responses of all polls of this process.
+var processBodies = Bodies{admitted: make(chan struct{}, 1)}
 
 // Reservation is one resource's claim to memory for a response. Its methods must not be called concurrently.
 type Reservation struct {
@@ -209,7 +211,7 @@ func (b *Bodies) update(change func()) {
 	}
 	for {
 		i := slices.IndexFunc(b.waiters, isFree)
-		if active := b.sumSizes(isActive); i < 0 || active > 0 && active+b.waiters[i].size > bodyBudget {
+		if active := b.sumSizes(isActive); i < 0 || active > 0 && active+b.waiters[i].size > b.budget() {
 			return
 		}
 		r := b.waiters[i]
@@ -222,13 +224,20 @@ func (b *Bodies) update(change func()) {
 	}
 }
 
+func (b *Bodies) budget() int {
+	if b.measureBudget == nil {
+		return bodyBudget
+	}
+	return b.measureBudget()
+}
+
 func isActive(r *Reservation) bool { return !r.isStalled }
 
 // sumSizes returns the size of the holders that match. No single response exceeds the budget. The caller holds b.mu.
 func (b *Bodies) sumSizes(matches func(*Reservation) bool) (sum int) {
 	for _, r := range b.holders {
 		if matches(r) {
-			sum += min(r.size, bodyBudget)
+			sum += min(r.size, b.budget())
 		}
 	}
 	return sum

@@ -13,13 +13,11 @@ import "sync/atomic"
 // Shares shrink as the reserve fills, so they never exceed it, and no buffer has to take memory from another. With a
 // budget of 100 MiB that 200 blocked buffers have just filled, they may have 0.5 MiB each, and a working one 12.5 MiB.
 //
-// The process's budget also borrows the memory that nothing else uses; see loan.go.
-//
 // A Budget is safe for concurrent use.
 type Budget struct {
-	size, used atomic.Int64 // in bytes
-	loan       atomic.Int64 // in bytes, beyond size
-	users      atomic.Int64 // buffers that are not empty
+	measureReserve func() int64 // in bytes; it follows the process's memory
+	loan, used     atomic.Int64 // in bytes; the loan adds to the budget, but not to the reserve
+	users          atomic.Int64 // buffers that are not empty
 }
 
 // SinkState is what a buffer knows about its sink.
@@ -32,44 +30,33 @@ const (
 	Untried // it has neither failed nor accepted anything in this run
 )
 
-const (
-	// budgetDivisor is the ratio of the process's limit to its budget. With the reserve, that leaves half of the limit to
-	// connections and garbage.
-	budgetDivisor = 4
-	// workingDivisor is the ratio of the free reserve to the share of a buffer whose sink works.
-	workingDivisor = 8
-)
-
-var processBudget Budget
-
-// FindProcessBudget returns the Budget of all buffers of this process, after sizing it for the current limit.
-func FindProcessBudget() *Budget {
-	processBudget.size.Store(readLimit() / budgetDivisor)
-	startLending()
-	return &processBudget
-}
+// workingDivisor is the ratio of the free reserve to the share of a buffer whose sink works.
+const workingDivisor = 8
 
 // NewBudget returns a Budget of the given number of bytes.
-func NewBudget(size int64) *Budget {
-	b := new(Budget)
-	b.size.Store(size)
-	return b
-}
+func NewBudget(size int64) *Budget { return &Budget{measureReserve: func() int64 { return size }} }
 
-// Size returns the budget in bytes, without the reserve and the loan.
-func (b *Budget) Size() int64 { return b.size.Load() }
+// Size returns the budget in bytes, without the reserve.
+func (b *Budget) Size() int64 { return b.measureReserve() + b.loan.Load() }
+
+// total returns the budget with its reserve.
+func (b *Budget) total() int64 { return b.Size() + b.measureReserve() }
+
+// lendUpTo changes b's total, which was before, to about the given one. What is in use stays, because the buffers of
+// working sinks would otherwise lose their reserve.
+func (b *Budget) lendUpTo(total, before int64) {
+	reserve := b.measureReserve()
+	b.loan.Store(max(total, min(before, b.Used()+reserve), 2*reserve) - 2*reserve)
+}
 
 // Used returns the bytes that all buffers use.
 func (b *Budget) Used() int64 { return b.used.Load() }
 
 // Covers reports whether any buffer may grow by the given number of bytes.
-func (b *Budget) Covers(growth int64) bool { return b.Used()+growth <= b.Size()+b.loan.Load() }
+func (b *Budget) Covers(growth int64) bool { return b.Used()+growth <= b.Size() }
 
 // FindFree returns the bytes that are left of the budget and the reserve together.
-func (b *Budget) FindFree() int64 { return b.Size() + b.loan.Load() + b.findReserve() - b.Used() }
-
-// findReserve returns the size of the reserve, of which the loan takes up to half.
-func (b *Budget) findReserve() int64 { return max(b.Size()-b.loan.Load(), b.Size()/2) }
+func (b *Budget) FindFree() int64 { return b.total() - b.Used() }
 
 // FindShare returns the bytes to which a buffer may grow beyond the budget.
 func (b *Budget) FindShare(sink SinkState) int64 {
@@ -79,7 +66,7 @@ func (b *Budget) FindShare(sink SinkState) int64 {
 	case Working:
 		return max(equal, free/workingDivisor)
 	case Untried:
-		return max(equal, (free-b.findReserve()/2)/workingDivisor)
+		return max(equal, (free-b.measureReserve()/2)/workingDivisor)
 	default:
 		return equal
 	}

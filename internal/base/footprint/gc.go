@@ -1,5 +1,6 @@
-// Package footprint has drm's whole policy for garbage collection and memory: the GC percentage of each kind of
-// process, returning memory to the operating system, and keeping goroutine stacks small.
+// Package footprint has drm's whole policy for memory: how much the process has (limit.go), how that is divided
+// (parts.go), the GC percentage of each kind of process, returning memory to the operating system, and keeping goroutine
+// stacks small.
 package footprint
 
 import (
@@ -83,7 +84,7 @@ func (g *GCTuner) Run(ctx context.Context) {
 			return
 		case <-g.failover:
 			failingOver = true
-		case <-ProcessBodies.admitted:
+		case <-processBodies.admitted:
 		case <-time.After(tuneInterval):
 		}
 		metrics.Read(read)
@@ -94,7 +95,7 @@ func (g *GCTuner) Run(ctx context.Context) {
 		}
 		live := read[1].Value.Uint64()
 		next := gcPercentFor(time.Since(busyAt), live)
-		if live < 2*busyHeadroom && ProcessBodies.isInUse() {
+		if live < 2*busyHeadroom && processBodies.isInUse() {
 			next = bodyGCPercent
 		}
 		if next != percent {

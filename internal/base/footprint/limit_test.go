@@ -2,10 +2,15 @@ package footprint
 
 import (
 	"math"
+	"runtime"
 	"runtime/debug"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
+
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 func TestLowestLimitCounts(t *testing.T) {
@@ -15,26 +20,79 @@ func TestLowestLimitCounts(t *testing.T) {
 	}
 }
 
-// The budget follows the runtime's limit, but not beyond the machine's memory.
-func TestBudgetFollowsTheLimit(t *testing.T) {
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(100 << 20))
-	if got := FindProcessBudget().Size(); got != 25<<20 {
-		t.Errorf("want 25 MiB, got %d bytes", got)
-	}
-	debug.SetMemoryLimit(math.MaxInt64)
-	machine, err := memlimit.FromSystem()
-	if got := FindProcessBudget().Size(); err != nil || got > int64(machine)/4 {
-		t.Errorf("want at most a quarter of %d bytes, got %d and %v", machine, got, err)
+const mib = 1 << 20
+
+// newTestAccount returns an account that only its test updates, for a system whose limit is at system.
+func newTestAccount(t *testing.T, system *int64, runtimeLimit int64) *account {
+	before := debug.SetMemoryLimit(runtimeLimit)
+	t.Cleanup(func() { debug.SetMemoryLimit(before) })
+	a := newAccount(func() int64 { return *system })
+	a.update(a.checkSystem)
+	return a
+}
+
+func TestMemoryIsWhatTheSocketsLeaveOfTheLowerLimit(t *testing.T) {
+	for name, c := range map[string]struct{ runtime, live, unread, capacity, wantMemory, wantRuntime int64 }{
+		"no GOMEMLIMIT":             {9000, 50, 0, 0, 400, 400},
+		"a lower one":               {300, 50, 0, 0, 300, 300},
+		"sockets that may fill":     {9000, 50, 10, 100, 300, 300},
+		"those, and GOMEMLIMIT":     {300, 50, 10, 100, 200, 200},
+		"many idle connections":     {9000, 150, 10, 900, 200, 300},
+		"those, once they fill":     {9000, 150, 150, 900, 200, 250},
+		"more sockets than can fit": {9000, 150, 900, 900, 200, 200},
+	} {
+		a := newTestAccount(t, new(int64(400*mib)), c.runtime*mib)
+		a.update(func() {
+			a.runtimeLimit, a.others, a.unread, a.capacity = c.runtime*mib, c.live*mib, c.unread*mib, c.capacity*mib
+		})
+		if memory, runtime := a.memory.Load()/mib, debug.SetMemoryLimit(-1)/mib; memory != c.wantMemory || runtime != c.wantRuntime {
+			t.Errorf("%s: want %d MiB, and %d for the runtime, got %d and %d", name, c.wantMemory, c.wantRuntime, memory, runtime)
+		}
 	}
 }
 
-func TestOperatorsLimitIsKept(t *testing.T) {
-	for value, want := range map[string]int64{"off": math.MaxInt64, "": readSystemLimit()} {
+func TestWorkingSinksKeepTheirRoomWhenTheMemoryShrinks(t *testing.T) {
+	a := newTestAccount(t, new(int64(800*mib)), math.MaxInt64)
+	a.buffers.RecordUse(0, 400*mib)
+	a.update(func() { a.capacity = 400 * mib })
+	if got := a.buffers.FindFree() / mib; got != 40 || a.buffers.Covers(11*mib) {
+		t.Errorf("want the 40 MiB that were free, as a reserve, got %d and a size of %d", got, a.buffers.Size()/mib)
+	}
+}
+
+func TestBuffersFollowARaisedLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		system := int64(100 * mib)
+		a := newTestAccount(t, &system, math.MaxInt64)
+		for _, want := range []int64{55, 550} {
+			a.update(a.checkSystem)
+			if got := a.buffers.FindFree() / mib; got != want || debug.SetMemoryLimit(-1) != math.MaxInt64 {
+				t.Errorf("want %d MiB for buffers and a program's limit untouched, got %d and %d", want, got, debug.SetMemoryLimit(-1))
+			}
+			system *= 10
+			time.Sleep(systemInterval)
+		}
+	})
+}
+
+func TestEachCollectionMeasuresTheLiveData(t *testing.T) {
+	b := ProcessBudget()
+	for range 2 {
+		process.update(func() { process.others = math.MaxInt64 / 2 })
+		wait.Until(t, "the budget has a loan", func() bool { runtime.GC(); return b.loan.Load() > 0 })
+	}
+}
+
+func TestWorkerSetsTheRuntimeLimit(t *testing.T) {
+	for value, c := range map[string]struct{ before, want int64 }{
+		"off": {math.MaxInt64, math.MaxInt64}, "": {math.MaxInt64, readSystemLimit()}, "100MiB": {100 * mib, 100 * mib},
+	} {
 		t.Setenv("GOMEMLIMIT", value)
-		before := debug.SetMemoryLimit(math.MaxInt64)
+		before := debug.SetMemoryLimit(c.before)
 		SetRuntimeLimit()
-		if got := debug.SetMemoryLimit(before); got != want {
-			t.Errorf("GOMEMLIMIT=%s: want %d, got %d", value, want, got)
+		process.update(func() { process.runtimeLimit = 0 })
+		if got := debug.SetMemoryLimit(before); got != c.want {
+			t.Errorf("GOMEMLIMIT=%s: want %d, got %d", value, c.want, got)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/test/wait"
 )
 
-func TestProbeSeesAnEndBehindUnreadData(t *testing.T) {
+func TestKernelShowsAnEndBehindUnreadData(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -24,7 +24,7 @@ func TestProbeSeesAnEndBehindUnreadData(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	isOpen := NewProbe(tls.Client(client, &tls.Config{}))
+	isOpen := func() bool { return IsEstablished(Unwrap(tls.Client(client, &tls.Config{}))) }
 	if _, err := server.Write([]byte("unread")); err != nil || !isOpen() {
 		t.Errorf("want an open connection, got %t and %v", isOpen(), err)
 	}

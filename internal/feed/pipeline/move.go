@@ -2,14 +2,23 @@ package pipeline
 
 import (
 	"context"
+	"net"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/stall"
+	"github.com/drm-cluster/drm/internal/base/tcp"
 )
 
 // WatchConnection names the connection from which the feed now reads. isOpen must not block. It should also know of an
 // end that the reader has not reached, because that may be waiting for the sink.
 func (f *Feed) WatchConnection(isOpen func() bool) { f.isOpen.Store(&isOpen) }
+
+// WatchSocket is WatchConnection for a connection of the feed's own, whose unread data counts against the node's memory.
+func (f *Feed) WatchSocket(conn net.Conn) {
+	socket := tcp.Unwrap(conn) // a wrapper would be kept alive
+	f.Gauge.socket.Conn.Store(socket)
+	f.WatchConnection(func() bool { return socket == nil || tcp.IsEstablished(socket) })
+}
 
 // DescribeBacklog returns the facts by which the buffer judges an optional move.
 func (o *owner) DescribeBacklog() stall.Backlog {

@@ -6,11 +6,10 @@ import (
 	"fmt"
 	"strconv"
 	"sync/atomic"
-	"time"
 
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/feed/expr"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/sink"
 )
 
 // Env is the environment of a kind's expressions about a message.
@@ -48,22 +47,6 @@ func (r *Rules[E]) ListMembers(others ...string) []string {
 	return expr.ListNeededMembers("data", append(others, r.Filter.String(), r.Transform.String(), r.ID.String())...)
 }
 
-// Batch holds the items that the rules have made of one message.
-type Batch struct {
-	Items  []Item
-	failed []failedItem // in order
-	since  time.Time    // of the message
-}
-
-// failedItem is an item that an expression has failed on.
-type failedItem struct {
-	before int // the index in Batch.Items of the next item
-	err    error
-}
-
-// IsEmpty reports whether b gives the sink neither an item nor a gap.
-func (b *Batch) IsEmpty() bool { return len(b.Items)+len(b.failed) == 0 }
-
 // Apply returns the items of the message m, appended to the empty slice to. value is the parsed data of m, and env the
 // environment with that data. Neither is needed unless NeedsData is true.
 func (r *Rules[E]) Apply(f *Feed, to []Item, m Item, value any, env E) Batch {
@@ -80,7 +63,7 @@ func (r *Rules[E]) Apply(f *Feed, to []Item, m Item, value any, env E) Batch {
 
 // ApplyToWhole is Rules.Apply for a message that is not split.
 func (r *ItemRules[E]) ApplyToWhole(f *Feed, to []Item, m Item, value any, env E) Batch {
-	b := Batch{Items: to, since: m.Since}
+	b := Batch{items: to, since: m.Since}
 	if r.appendItem(f, &b, m, value, &resources.Original{Raw: m.Data, Value: value}, env) {
 		r.checkIDsFound(f)
 	}
@@ -90,8 +73,8 @@ func (r *ItemRules[E]) ApplyToWhole(f *Feed, to []Item, m Item, value any, env E
 // ApplyToItems is Rules.Apply for a message whose items the caller has listed. If m has an ID, the ID of an item
 // defaults to that and its index.
 func (r *ItemRules[E]) ApplyToItems(f *Feed, to []Item, m Item, value any, env E, list []any) Batch {
-	b, original := Batch{Items: to, since: m.Since}, &resources.Original{Raw: m.Data, Value: value}
-	var kept []any // the values of b.Items
+	b, original := Batch{items: to, since: m.Since}, &resources.Original{Raw: m.Data, Value: value}
+	var kept []any // the values of b.items
 	for n, value := range list {
 		f.pacer.Pace(f.ctx)
 		i := Item{Type: m.Type, Subject: m.Subject, Since: m.Since}
@@ -108,26 +91,29 @@ func (r *ItemRules[E]) ApplyToItems(f *Feed, to []Item, m Item, value any, env E
 	if len(kept) > 1 && !r.ID.Empty() {
 		ids := make([]string, len(kept))
 		for n := range kept {
-			ids[n] = b.Items[n].ID
+			ids[n] = b.items[n].ID
 		}
 		for n, id := range f.SeparateIDs(ids, func(n int) string { return HashValue(kept[n]) }) {
-			b.Items[n].ID = id
+			b.items[n].ID = id
 		}
+	}
+	if b.Len > 1 && len(m.Data) >= footprint.LargeMessage {
+		b.pack()
 	}
 	return b
 }
 
-// appendItem applies filter, transform and id to i, and reports whether it has appended the result to b.Items. id comes
+// appendItem applies filter, transform and id to i, and reports whether it has appended the result to b.items. id comes
 // last if it can, because it may fail on the messages that filter excludes.
 func (r *ItemRules[E]) appendItem(f *Feed, b *Batch, i Item, value any, original *resources.Original, env E) bool {
 	_, early := any((*E)(nil)).(identifiedEnv[E]) // a value would be copied to the heap
 	if early = early && (r.Filter.Uses("id") || r.Transform.Uses("id")); early {
-		i.ID = cmp.Or(r.identifyItem(f, env), i.ID, f.formatID(f.Position()+uint64(len(b.Items)+len(b.failed)+1)))
+		i.ID = cmp.Or(r.identifyItem(f, env), i.ID, f.formatID(f.Position()+uint64(b.Len+len(b.failed)+1)))
 		env = any(env).(identifiedEnv[E]).WithID(i.ID)
 	}
 	wanted, err := r.ShapeItem(f, &i, value, original, env)
 	if err != nil {
-		b.failed = append(b.failed, failedItem{len(b.Items), err})
+		b.addFailure(err)
 	}
 	if !wanted {
 		return false
@@ -135,7 +121,7 @@ func (r *ItemRules[E]) appendItem(f *Feed, b *Batch, i Item, value any, original
 	if !early {
 		i.ID = cmp.Or(r.identifyItem(f, env), i.ID)
 	}
-	b.Items = append(b.Items, i)
+	b.items, b.Len = append(b.items, i), b.Len+1
 	return true
 }
 
@@ -201,28 +187,4 @@ func ToItems(value any) []any {
 		return list
 	}
 	return []any{value}
-}
-
-// Queue queues the items of a message, and a gap in place of each that has failed. It reports whether nothing was lost.
-// The error is sink.ErrFull if buffer.on_full asks for a disconnect, and any other means that the run has ended.
-func (f *Feed) Queue(b *Batch) (complete bool, err error) {
-	complete, failed := len(b.failed) == 0, b.failed
-	for n := 0; ; n++ {
-		for ; len(failed) > 0 && failed[0].before == n; failed = failed[1:] {
-			f.Drop(resources.DropExpression, failed[0].err, b.since)
-		}
-		if n == len(b.Items) {
-			break
-		}
-		switch err := f.Push(&b.Items[n]); {
-		case errors.Is(err, sink.ErrFull) && f.config.Buffer.OnFull != sink.FullDisconnect:
-			complete = false
-		case err != nil:
-			return false, err
-		}
-	}
-	if f.observer != nil {
-		return complete, f.Flush()
-	}
-	return complete, nil
 }

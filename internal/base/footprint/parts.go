@@ -1,0 +1,39 @@
+package footprint
+
+// The parts of a process's memory (limit.go), as divisors of it. A part with a reserve has as much again; see Budget.
+// Together they take 53%, which leaves 47% for connections and garbage.
+const (
+	bufferDivisor     = 8  // 25% with the reserve: the buffers of feeds, and the events that webhooks read ahead
+	responseDivisor   = 16 // 12.5%: large responses that wait for a turn, and as much again for those that wait for a host
+	requestDivisor    = 32 // 6.25% with the reserve: the requests of webhooks
+	eventCacheDivisor = 16 // 6.25%
+	parsingDivisor    = 32 // 3.125%: large messages, while they are parsed
+
+	// The buffers also get what nothing else uses, until live data takes this much. Above it, collections would follow
+	// each other without a pause. With 460 MiB and 20 MiB of other data, they get 233 MiB with the reserve, not 115.
+	ceilingPercent = 55
+
+	// More than this gains nothing, because events can be read again.
+	maxReadAhead, maxEventCache = 16 << 20, 64 << 20
+)
+
+// NewReservation returns the Reservation of one poll or source.
+func NewReservation() Reservation {
+	return Reservation{Bodies: &processBodies, Spare: process.readMemory() / responseDivisor}
+}
+
+// NewWebhookBudgets returns the budgets against which the queues and the requests of a node's webhooks count.
+func NewWebhookBudgets() (queues []*Budget, requests *Budget) {
+	measurePart := func() int64 { return process.memory.Load() / requestDivisor }
+	readAhead := &Budget{measureReserve: func() int64 { return min(measurePart(), maxReadAhead) }}
+	return []*Budget{ProcessBudget(), readAhead}, &Budget{measureReserve: measurePart}
+}
+
+// EventCacheSize returns the bytes of a node's cache of events.
+func EventCacheSize() int64 { return min(process.readMemory()/eventCacheDivisor, maxEventCache) }
+
+// ProcessBudget returns the Budget of all buffers of this process.
+func ProcessBudget() *Budget {
+	process.readMemory()
+	return &process.buffers
+}
