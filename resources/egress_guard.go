@@ -80,8 +80,12 @@ var blockDescriptions = map[string]string{
 var (
 	loopbacks = mustParsePrefixes("127.0.0.0/8", "::1/128")
 	privates  = mustParsePrefixes("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
-	metadata  = mustParsePrefixes("169.254.169.254/32", "169.254.170.2/32", "100.100.100.200/32",
-		"fd00:ec2::254/128", "fd20:ce::254/128")
+	// Link-local and reserved addresses are never allowed either, so only the best known of them are listed.
+	metadata = mustParsePrefixes(
+		"169.254.169.254/32", "169.254.170.2/32", "fd00:ec2::254/128", "fd00:ec2::23/128", // AWS; the first also elsewhere
+		"168.63.129.16/32", "fd20:ce::254/128", "fd00:c1::a9fe:a9fe/128", // Azure, Google, Oracle
+		"100.100.100.200/32", "fd00:100::100:200/128", "100.96.0.96/32", // Alibaba twice, Volcengine
+		"fd00:a9fe:a9fe::1/128", "fd00:42::42/128") // Akamai, Scaleway
 	nat64  = netip.MustParsePrefix("64:ff9b::/96")
 	public = ssrf.New(ssrf.WithAnyPort())
 )
