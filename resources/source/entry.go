@@ -101,8 +101,11 @@ func (s *spec) parseEntry(raw json.RawMessage) (id string, spec []byte, err erro
 		if value, err = s.Template.Eval(specEnv{e, id}); err == nil {
 			spec, err = resources.EncodeJSON(value)
 		}
+		if err == nil && s.guard != nil {
+			err = s.guard(specEnv{e, id}, spec)
+		}
 		if err != nil {
-			err = fmt.Errorf("evaluate spec: %w", err)
+			return id, nil, fmt.Errorf("evaluate spec: %w", err)
 		}
 	}
 	if exceeded := control.CheckLimits(spec); err == nil && exceeded != nil {

@@ -18,6 +18,7 @@
 //     the refused removal through.
 //   - An invalid entry is rejected individually, and the resource with its id is left unchanged. While any entry has no
 //     id, nothing is removed.
+//   - An entry's values never become placeholders or references, unless the entries are whole specs (guard.go).
 //   - A list with an unreadable page changes nothing. Nothing is removed while pages remain unread (pass.go), nor for an
 //     entry that may have moved to another page while the pages were read (absence.go).
 //   - Removing a source leaves its resources in place.

@@ -35,6 +35,8 @@ type spec struct {
 	Pagination paging.Spec[pageEnv]       `json:"pagination"`
 
 	requests paging.Plan
+	// guard refuses a result of Template in which a value of the entry is more than data. It is nil for whole specs.
+	guard func(env specEnv, spec []byte) error
 
 	Kind   string                             `json:"kind"`   // the kind of the listed resources
 	Prefix string                             `json:"prefix"` // prepended to the listed ids
@@ -81,7 +83,7 @@ func (r *Runner) readSpec(raw []byte) (*spec, error) {
 	if r.o.Others != nil {
 		kinds = slices.Concat(kinds, r.o.Others())
 	}
-	return &s, resources.Decode(raw, &s, s.Notify.Check, s.checkRequest, func() error { return s.check(kinds) })
+	return &s, resources.Decode(raw, &s, s.Notify.Check, s.checkRequest, s.compileGuard, func() error { return s.check(kinds) })
 }
 
 // checkRequest compiles and validates the requests.

@@ -36,7 +36,7 @@ type Program struct {
 // expressions.
 func Compile[E any](source string, result reflect.Kind) (*Program, error) {
 	key := codeKey{source, reflect.TypeFor[E](), result}
-	code, err := compiled.Get(key, func() (*vm.Program, error) { return compileCode[E](source, result) })
+	code, err := compiled.Get(key, func() (*vm.Program, error) { return compileCode[E](source, result, nil) })
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,8 @@ type codeKey struct {
 // compiled holds the code that is in use in this process.
 var compiled pool.Weak[codeKey, vm.Program]
 
-func compileCode[E any](source string, result reflect.Kind) (*vm.Program, error) {
+// compileCode compiles source. edit, if not nil, may change each node of the parsed expression.
+func compileCode[E any](source string, result reflect.Kind, edit visitorFunc) (*vm.Program, error) {
 	if len(source) > maxSourceBytes {
 		return nil, fmt.Errorf("the expression has %d bytes; the limit is %d", len(source), maxSourceBytes)
 	}
@@ -68,6 +69,9 @@ func compileCode[E any](source string, result reflect.Kind) (*vm.Program, error)
 	}
 	tree, err := parser.ParseWithConfig(source, config)
 	if err == nil {
+		if edit != nil {
+			ast.Walk(&tree.Node, edit)
+		}
 		ast.Walk(&tree.Node, shadowRenamer(listNames[E]()))
 		_, err = checker.Check(tree, config)
 	}
