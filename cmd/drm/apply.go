@@ -117,7 +117,7 @@ func (a *applyCommand) readAndApply() error {
 func (a *applyCommand) run(ctx context.Context, wanted []control.Wanted) (err error) {
 	a.plan, err = a.control.PlanApply(ctx, wanted, a.ApplyOptions)
 	for _, w := range wanted {
-		for _, warning := range specfile.ListWarnings(w.Kind, w.Spec) {
+		for _, warning := range specfile.ListWarnings(w.Key, w.Spec) {
 			a.plan.Warnings = append(a.plan.Warnings, w.Key.String()+": "+warning)
 		}
 	}

@@ -60,7 +60,7 @@ func newPut(p process) *cobra.Command {
 			if wrong != nil {
 				return withExitCode(exitError, errors.Join(wrong...))
 			}
-			o.warn(specfile.ListWarnings(key.Kind, spec)...)
+			o.warn(specfile.ListWarnings(key, spec)...)
 			return o.withEtcd(func(ctx context.Context) error {
 				if err := o.control.Put(ctx, key, spec); err != nil {
 					return err
@@ -145,7 +145,7 @@ func (o *operator) editLoop(ctx context.Context, key cluster.Key, current cluste
 			return err
 		}
 		if done {
-			o.warn(specfile.ListWarnings(key.Kind, spec)...)
+			o.warn(specfile.ListWarnings(key, spec)...)
 			_, err := fmt.Fprintf(o.stdout, "%s is changed\n", key)
 			return err
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/build"
 	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/resources"
@@ -49,6 +50,7 @@ func recordPlan(run *sample.Run, p *plan) {
 	for _, edit := range p.add {
 		spec, _, _ := mask.Spec(edit.Spec) // it has passed Check
 		run.Add(sample.Step{Type: "resource", Text: edit.Key.String(), Data: string(spec)})
+		run.Warn(control.CheckSinkName(edit.Key, edit.Spec))
 	}
 	slices.SortStableFunc(p.problems, func(a, b problem) int { return strings.Compare(a.key.ID, b.key.ID) })
 	for _, problem := range p.problems {

@@ -131,14 +131,17 @@ func Check(kind, source string, content []byte) (spec []byte, errs []error) {
 }
 
 // ListWarnings returns the likely mistakes in a valid spec, each with its remedy.
-func ListWarnings(kind string, spec []byte) []string {
-	if kind != httppoll.Kind {
-		return nil
+func ListWarnings(key cluster.Key, spec []byte) (warnings []string) {
+	if err := control.CheckSinkName(key, spec); err != nil {
+		warnings = append(warnings, err.Error())
+	}
+	if key.Kind != httppoll.Kind {
+		return warnings
 	}
 	if err := stream.CheckEventNames(spec); err != nil {
-		return []string{err.Error()}
+		warnings = append(warnings, err.Error())
 	}
-	return nil
+	return warnings
 }
 
 func (r Result) asError() error { return errors.New(strings.TrimSpace(r.String())) }
@@ -316,7 +319,11 @@ func (r *Reader) readFile(path string, standalone bool) {
 		if v.Valid && utf16 {
 			v.Note = "the file is in UTF-16; other programs may read only UTF-8"
 		}
-		if warnings := ListWarnings(v.Kind, v.spec); v.Valid && warnings != nil {
+		key := cluster.Key{Kind: v.Kind, ID: v.ID}
+		if applied := keyOfFile(path); v.ID == "" && applied.Kind == v.Kind { // the name that drm apply would give it
+			key = applied
+		}
+		if warnings := ListWarnings(key, v.spec); v.Valid && warnings != nil {
 			v.Note = strings.TrimSuffix("but "+strings.Join(append(warnings, v.Note), "; "), "; ")
 		}
 		r.results = append(r.results, v)
