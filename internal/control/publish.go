@@ -37,11 +37,16 @@ func (c *Client) Publish(ctx context.Context, all []events.Event) []events.Recei
 			admitted = append(admitted, e)
 		}
 	}
-	published := c.cfg.Publish(inventory.WithAdmission(ctx, c.cfg.TopicFull != nil), admitted)
+	published := c.PublishAdmitted(ctx, admitted)
 	for i := range receipts {
 		if receipts[i].Err == nil {
 			receipts[i], published = published[0], published[1:]
 		}
 	}
 	return receipts
+}
+
+// PublishAdmitted is Publish for events whose topics have passed CheckTopicRoom.
+func (c *Client) PublishAdmitted(ctx context.Context, all []events.Event) []events.Receipt {
+	return c.cfg.Publish(inventory.WithAdmission(ctx, c.cfg.TopicFull != nil), all)
 }

@@ -8,7 +8,6 @@ import (
 	"io"
 	"mime"
 	"net/http"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -26,8 +25,6 @@ const (
 	publishTimeout = 5 * time.Second
 	// topicFullRetryAfter is the Retry-After value, in seconds, for a full topic.
 	topicFullRetryAfter = "5"
-	// maxBatchBytes is the maximum size of a batch of events.
-	maxBatchBytes = 8 << 20
 )
 
 // receiptResponse is the outcome of publishing one event.
@@ -36,12 +33,6 @@ type receiptResponse struct {
 	Position  string `json:"position,omitempty"`
 	Duplicate bool   `json:"duplicate"`
 	Error     string `json:"error,omitempty"`
-}
-
-// batchResponse is the outcome of publishing a batch. Error is set if any event was not published.
-type batchResponse struct {
-	Error  string            `json:"error,omitempty"`
-	Events []receiptResponse `json:"events"`
 }
 
 // servePublish handles POST /v1/events/{topic}. It responds after etcd has committed the events.
@@ -59,22 +50,37 @@ func (s *server) servePublish(w http.ResponseWriter, r *http.Request) {
 		s.writeError(w, httpError{http.StatusTooManyRequests, err.Error()})
 		return
 	}
-	es, batch, err := readEvents(w, r)
+	body, err := readPublishBody(w, r)
+	switch {
+	case err != nil:
+		s.writeError(w, err)
+	case mediaType(r) == typeBatch:
+		s.publishBatch(w, r, body)
+	default:
+		s.publishEvent(w, r, body)
+	}
+}
+
+// publishEvent publishes the one event of a request, and sends its receipt.
+func (s *server) publishEvent(w http.ResponseWriter, r *http.Request, body []byte) {
+	e, err := parseEvent(mediaType(r), r.Header, body)
 	if err != nil {
 		s.writeError(w, err)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), publishTimeout)
-	defer cancel()
-	receipts := s.publishValid(ctx, es)
-	if slices.ContainsFunc(receipts, func(r events.Receipt) bool { return errors.Is(r.Err, events.ErrFull) }) {
-		w.Header().Set("Retry-After", topicFullRetryAfter)
+	e.Topic = r.PathValue("topic")
+	if key := r.Header.Get("Idempotency-Key"); key != "" {
+		if e.OwnID != "" && e.OwnID != key {
+			s.writeError(w, badRequest("the event's id is %q and the header Idempotency-Key %q; set only one, or make them equal", e.OwnID, key))
+			return
+		}
+		e.SetID(key)
 	}
-	if batch {
-		s.writeBatchResponse(w, receipts)
-		return
+	receipt := s.publishAdmitted(r.Context(), []events.Event{e})[0]
+	status, response := newReceiptResponse(w.Header(), receipt)
+	if status == http.StatusServiceUnavailable {
+		s.Log.Warn("event not published", "id", receipt.ID, "err", receipt.Err)
 	}
-	status, response := s.newReceiptResponse(receipts[0])
 	if response.Error != "" {
 		s.writeJSON(w, status, struct {
 			Error string `json:"error"`
@@ -85,45 +91,16 @@ func (s *server) servePublish(w http.ResponseWriter, r *http.Request) {
 	s.writeJSON(w, status, response)
 }
 
-// publishValid publishes the valid events, and returns a receipt for each of all, in order.
-func (s *server) publishValid(ctx context.Context, all []parsedEvent) []events.Receipt {
-	receipts := make([]events.Receipt, len(all))
-	var good []events.Event
-	for i, e := range all {
-		receipts[i] = (events.Receipt{ID: e.ID, Err: e.err})
-		if e.err == nil {
-			good = append(good, e.Event)
-		}
-	}
-	published := s.Control.Publish(ctx, good)
-	for i := range receipts {
-		if receipts[i].Err == nil {
-			receipts[i], published = published[0], published[1:]
-		}
-	}
-	return receipts
+// publishAdmitted publishes events within publishTimeout, and returns a receipt for each.
+func (s *server) publishAdmitted(ctx context.Context, all []events.Event) []events.Receipt {
+	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
+	defer cancel()
+	return s.Control.PublishAdmitted(ctx, all)
 }
 
-// writeBatchResponse sends the receipts of a batch. The status is 200, or the highest status among the failed events.
-func (s *server) writeBatchResponse(w http.ResponseWriter, receipts []events.Receipt) {
-	worst, failed := http.StatusOK, 0
-	response := batchResponse{Events: []receiptResponse{}}
-	for _, r := range receipts {
-		status, receipt := s.newReceiptResponse(r)
-		response.Events = append(response.Events, receipt)
-		if receipt.Error != "" {
-			failed++
-			worst = max(worst, status)
-		}
-	}
-	if failed > 0 {
-		response.Error = fmt.Sprintf("%d of %d events were not published; see the error of each", failed, len(receipts))
-	}
-	s.writeJSON(w, worst, response)
-}
-
-// newReceiptResponse converts a receipt, and returns the HTTP status that a request with only this event gets.
-func (s *server) newReceiptResponse(r events.Receipt) (int, receiptResponse) {
+// newReceiptResponse converts a receipt, and returns the HTTP status that a request with only this event gets. It sets
+// Retry-After in h if the topic is full.
+func newReceiptResponse(h http.Header, r events.Receipt) (int, receiptResponse) {
 	response := receiptResponse{ID: r.ID, Duplicate: r.Duplicate}
 	if r.Err == nil {
 		response.Position = r.At.String()
@@ -139,59 +116,44 @@ func (s *server) newReceiptResponse(r events.Receipt) (int, receiptResponse) {
 	case errors.Is(r.Err, events.ErrTooLarge):
 		return http.StatusRequestEntityTooLarge, response
 	case errors.Is(r.Err, events.ErrFull):
+		h.Set("Retry-After", topicFullRetryAfter)
 		return http.StatusTooManyRequests, response
 	case errors.Is(r.Err, events.ErrConflict):
 		return http.StatusConflict, response
-	case !errors.Is(r.Err, cluster.ErrRefused):
+	case !errors.Is(r.Err, cluster.ErrRefused) && !errors.Is(r.Err, errNotAttempted):
 		response.Error += "; the event may have been published anyway: retry with the same id"
 	}
-	s.Log.Warn("event not published", "id", r.ID, "err", r.Err)
 	return http.StatusServiceUnavailable, response
 }
 
-// readEvents reads and parses the events of a publish request, so that a malformed request is rejected before any
-// write. batch reports whether the body is a batch.
-func readEvents(w http.ResponseWriter, r *http.Request) (es []parsedEvent, batch bool, err error) {
+// readPublishBody validates a publish request, and returns its body. JSON is converted to UTF-8.
+func readPublishBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	if _, err := parseQuery(r); err != nil {
-		return nil, false, err
+		return nil, err
 	}
-	topic := r.PathValue("topic")
-	if err := events.CheckTopic(topic); err != nil {
-		return nil, false, badRequest("%v", err)
+	if err := events.CheckTopic(r.PathValue("topic")); err != nil {
+		return nil, badRequest("%v", err)
 	}
 	if encoding := r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
-		return nil, false, httpError{http.StatusUnsupportedMediaType, fmt.Sprintf("the body is encoded as %s; send it uncompressed", encoding)}
+		return nil, httpError{http.StatusUnsupportedMediaType, fmt.Sprintf("the body is encoded as %s; send it uncompressed", encoding)}
 	}
-	format := mediaType(r)
-	batch = format == typeBatch
-	limit := int64(events.MaxBytes)
-	if batch {
+	format, limit := mediaType(r), int64(events.MaxBytes)
+	if format == typeBatch {
 		limit = maxBatchBytes
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	tooLarge := (*http.MaxBytesError)(nil)
 	switch {
 	case errors.As(err, &tooLarge):
-		return nil, false, httpError{http.StatusRequestEntityTooLarge, "the body is larger than " + strconv.FormatInt(limit, 10) + " bytes; publish a reference to the data instead"}
+		return nil, httpError{http.StatusRequestEntityTooLarge, "the body is larger than " + strconv.FormatInt(limit, 10) + " bytes; publish a reference to the data instead"}
 	case err != nil:
-		return nil, false, badRequest("read the body: %v", err)
-	}
-	es, err = parseEvents(format, r.Header, body)
-	if err != nil {
-		return nil, false, err
-	}
-	key := r.Header.Get("Idempotency-Key")
-	for i := range es {
-		es[i].Topic = topic
-		if batch || key == "" {
-			continue
+		return nil, badRequest("read the body: %v", err)
+	case strings.HasSuffix(format, "json"):
+		if body, err = text.UTF8(body); err != nil {
+			return nil, badRequest("read the event: the body %v", err)
 		}
-		if id := es[i].OwnID; id != "" && id != key {
-			return nil, false, badRequest("the event's id is %q and the header Idempotency-Key %q; set only one, or make them equal", id, key)
-		}
-		es[i].SetID(key)
 	}
-	return es, batch, nil
+	return body, nil
 }
 
 // The media types of structured CloudEvents. A body of any other type is the data of one event.
@@ -209,55 +171,27 @@ func mediaType(r *http.Request) string {
 	return format
 }
 
-// parsedEvent is an event to publish, or the error that makes it invalid.
-type parsedEvent struct {
-	events.Event
-	err error
-}
-
-// parseEvents parses a request body as one structured CloudEvent, a batch, or the data of an event whose attributes are
-// in ce- headers. Each event of a batch is validated separately.
-func parseEvents(format string, header http.Header, body []byte) ([]parsedEvent, error) {
-	if strings.HasSuffix(format, "json") {
-		var err error
-		if body, err = text.UTF8(body); err != nil {
-			return nil, badRequest("read the event: the body %v", err)
-		}
-	}
+// parseEvent parses a request body as a structured CloudEvent, or as the data of an event whose attributes are in ce-
+// headers.
+func parseEvent(format string, header http.Header, body []byte) (e events.Event, err error) {
 	switch {
 	case format == typeEvent:
-		e, err := events.ReadJSON(body)
-		if err != nil {
-			return nil, badRequest("read the CloudEvent: %v", err)
+		if e, err = events.ReadJSON(body); err != nil {
+			return e, badRequest("read the CloudEvent: %v", err)
 		}
-		return []parsedEvent{{e, nil}}, nil
-	case format == typeBatch:
-		var all []json.RawMessage
-		if err := json.Unmarshal(body, &all); err != nil {
-			return nil, badRequest("read the batch: it is not a JSON array: %v", err)
-		}
-		batch := make([]parsedEvent, len(all))
-		for i, one := range all {
-			e, err := events.ReadJSON(one)
-			if err != nil {
-				err = fmt.Errorf("read event %d of the batch: %w: %w", i+1, events.ErrInvalid, err)
-			}
-			batch[i] = parsedEvent{e, err}
-		}
-		return batch, nil
+		return e, nil
 	case strings.HasPrefix(format, "application/cloudevents"):
-		return nil, httpError{http.StatusUnsupportedMediaType, fmt.Sprintf("%s is not supported; send %s or %s, or data of any other type", format, typeEvent, typeBatch)}
+		return e, httpError{http.StatusUnsupportedMediaType, fmt.Sprintf("%s is not supported; send %s or %s, or data of any other type", format, typeEvent, typeBatch)}
 	case format == "application/x-www-form-urlencoded" || format == "multipart/form-data":
 		// curl and browsers send these types by default.
-		return nil, httpError{http.StatusUnsupportedMediaType, format + " is the media type of forms; set the type of the data: with curl, -H 'Content-Type: application/json'"}
+		return e, httpError{http.StatusUnsupportedMediaType, format + " is the media type of forms; set the type of the data: with curl, -H 'Content-Type: application/json'"}
 	case strings.HasSuffix(format, "json") && !json.Valid(body) && (len(body) > 0 || header.Get("ce-specversion") == ""):
-		return nil, badRequest("read the event: its Content-Type is %s, but the body is not JSON", format)
+		return e, badRequest("read the event: its Content-Type is %s, but the body is not JSON", format)
 	}
-	e, err := events.ReadHeaders(header, body)
-	if err != nil {
-		return nil, badRequest("read the event's headers: %v", err)
+	if e, err = events.ReadHeaders(header, body); err != nil {
+		return e, badRequest("read the event's headers: %v", err)
 	}
-	return []parsedEvent{{e, nil}}, nil
+	return e, nil
 }
 
 const (
