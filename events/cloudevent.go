@@ -24,7 +24,7 @@ const (
 	memberBase64 = "data_base64"
 )
 
-// ReadJSON parses an event in the JSON format of CloudEvents 1.0 (structured mode). An error lists every problem, and
+// ReadJSON parses an event in the JSON format of CloudEvents 1.0 (structured mode). An error lists the problems, and
 // the returned event has all the valid parts.
 func ReadJSON(body []byte) (Event, error) {
 	var e Event
@@ -151,6 +151,9 @@ func (e *Event) setData(data, encoded json.RawMessage) error {
 	return nil
 }
 
+// maxProblems limits the problems that one error lists.
+const maxProblems = 20
+
 // joinSorted combines the non-nil errors into one, sorted by text so that the message is deterministic.
 func joinSorted(errs []error) error {
 	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
@@ -162,6 +165,9 @@ func joinSorted(errs []error) error {
 		texts[i] = err.Error()
 	}
 	slices.Sort(texts)
+	if more := len(texts) - maxProblems; more > 0 {
+		texts = append(texts[:maxProblems], fmt.Sprintf("and %d more", more))
+	}
 	return errors.New(strings.Join(texts, "; "))
 }
 

@@ -5,6 +5,7 @@ package events
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 )
@@ -121,5 +122,15 @@ func TestAStoredCloudEventIsWhole(t *testing.T) {
 	again := Event{Topic: "t", ID: e.ID}
 	if again.decode(stored); fmt.Sprint(again) != fmt.Sprint(func() Event { e.ContentType = typeJSON; return e }()) || again.OwnID != "urn:uuid:6e8bc430" {
 		t.Errorf("%s is read as\n%+v; want\n%+v", stored, again, e)
+	}
+}
+
+func TestErrorListsFewProblems(t *testing.T) {
+	body := []byte(`{"specversion":"1.0"`)
+	for i := range 1000 {
+		body = fmt.Appendf(body, `,"a%d":[]`, i)
+	}
+	if _, err := ReadJSON(append(body, '}')); err == nil || !strings.HasSuffix(err.Error(), "; and 980 more") {
+		t.Errorf("got %.2000v; want 20 problems and the number of the others", err)
 	}
 }
