@@ -44,26 +44,23 @@ const (
 func (t *Template[E]) UnmarshalJSON(b []byte) error {
 	*t = nil
 	var text string
-	var err error
 	switch {
 	case b[0] == '{' || b[0] == '[':
-		err = t.parseJSON(b, true)
+		return (&templateParser[E]{into: t}).parseJSON(b, true)
 	case json.Unmarshal(b, &text) != nil:
 		return errors.New("expected a string, an object or a list; put the value in quotes")
-	default:
-		err = t.UnmarshalText([]byte(text))
 	}
-	return err
+	return t.UnmarshalText([]byte(text))
 }
 
 // UnmarshalText parses a template from text. If the text is a JSON object or list, values are escaped for JSON.
 func (t *Template[E]) UnmarshalText(b []byte) error {
 	*t = nil
-	text := string(b)
+	text, parser := string(b), templateParser[E]{into: t}
 	if strings.Contains(text, "${") && strings.ContainsAny(text[:1], "{[") && json.Valid(b) {
-		return t.parseJSON(b, false)
+		return parser.parseJSON(b, false)
 	}
-	err := t.parseText(text, fillRaw)
+	err := parser.parseText(text, fillRaw)
 	t.markQuoted()
 	return err
 }
@@ -89,9 +86,15 @@ func (t Template[E]) markQuoted() {
 	}
 }
 
+// templateParser appends segments to a template.
+type templateParser[E any] struct {
+	into    *Template[E]
+	literal strings.Builder // the text since the last placeholder
+}
+
 // parseJSON appends the segments of a JSON document whose strings may contain placeholders. If typed is true, a string
 // value that consists of one expression is replaced by a JSON value of any type.
-func (t *Template[E]) parseJSON(raw []byte, typed bool) error {
+func (t *templateParser[E]) parseJSON(raw []byte, typed bool) error {
 	var compact bytes.Buffer
 	if err := json.Compact(&compact, raw); err != nil {
 		return fmt.Errorf("read JSON: %w", err)
@@ -119,7 +122,7 @@ func (t *Template[E]) parseJSON(raw []byte, typed bool) error {
 }
 
 // parseJSONString appends the segments of one JSON string literal, including its quotes. See parseJSON for typed.
-func (t *Template[E]) parseJSONString(literal []byte, typed bool) error {
+func (t *templateParser[E]) parseJSONString(literal []byte, typed bool) error {
 	var text string
 	if err := json.Unmarshal(literal, &text); err != nil {
 		return fmt.Errorf("read JSON: %w", err)
@@ -129,7 +132,7 @@ func (t *Template[E]) parseJSONString(literal []byte, typed bool) error {
 		return nil
 	}
 	var inner Template[E]
-	if err := inner.parseText(text, fillInString); err != nil {
+	if err := (&templateParser[E]{into: &inner}).parseText(text, fillInString); err != nil {
 		return err
 	}
 	if typed && len(inner) == 1 && inner[0].expression != nil {
@@ -150,7 +153,7 @@ func (t *Template[E]) parseJSONString(literal []byte, typed bool) error {
 }
 
 // parseText splits text into literal segments and placeholders with the given mode, and appends them.
-func (t *Template[E]) parseText(text string, mode fillMode) error {
+func (t *templateParser[E]) parseText(text string, mode fillMode) error {
 	for {
 		start := strings.Index(text, "${")
 		if start < 0 {
@@ -210,16 +213,20 @@ func placeholderEnd(s string) int {
 }
 
 // add appends p, merging adjacent literal segments.
-func (t *Template[E]) add(p segment[E]) {
-	isText := p.expression == nil && p.secret == ""
-	if isText && p.text == "" {
+func (t *templateParser[E]) add(p segment[E]) {
+	switch {
+	case p.expression != nil || p.secret != "":
+		t.literal.Reset()
+	case p.text == "":
 		return
+	default:
+		if t.literal.Len() > 0 {
+			*t.into = (*t.into)[:len(*t.into)-1]
+		}
+		t.literal.WriteString(p.text)
+		p.text = t.literal.String()
 	}
-	if last := len(*t) - 1; isText && last >= 0 && (*t)[last].expression == nil && (*t)[last].secret == "" {
-		(*t)[last].text += p.text
-		return
-	}
-	*t = append(*t, p)
+	*t.into = append(*t.into, p)
 }
 
 // Check returns a spec error for each secret that the template uses and secrets does not define.

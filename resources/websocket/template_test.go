@@ -84,6 +84,11 @@ func TestTemplateErrors(t *testing.T) {
 func FuzzTemplate(f *testing.F) {
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		var made template
+		literal := "x" + string(raw)
+		err := made.UnmarshalText([]byte(strings.ReplaceAll(literal, "${", "$${")))
+		if text, _ := made.Outline(); err != nil || len(made) != 1 || text != literal {
+			t.Errorf("the literal %q is parsed as %q in %d parts, %v; want it unchanged in one", literal, text, len(made), err)
+		}
 		if !json.Valid(raw) || json.Unmarshal(raw, &made) != nil {
 			return
 		}

@@ -1,0 +1,46 @@
+package resources
+
+import (
+	"runtime"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// expectLinear fails if eight times the input makes the function that prepare returns allocate far more than eight
+// times the memory.
+func expectLinear(t *testing.T, name string, prepare func(n int) func()) {
+	t.Helper()
+	measure := func(n int) uint64 {
+		var before, after runtime.MemStats
+		run := prepare(n)
+		runtime.ReadMemStats(&before)
+		run()
+		runtime.ReadMemStats(&after)
+		return after.TotalAlloc - before.TotalAlloc
+	}
+	if small, large := measure(500), measure(4000); large > 24*small {
+		t.Errorf("%s: 500 entries allocate %d bytes, and 4,000 allocate %d; want about eight times as many", name, small, large)
+	}
+}
+
+func TestTemplatesAreParsedInLinearTime(t *testing.T) {
+	list := func(entry string, n int) string { return strings.Repeat(entry+",", n) + entry }
+	for name, source := range map[string]func(n int) string{
+		"list":         func(n int) string { return "[" + list(`{"channel":"tickers"}`, n) + "]" },
+		"object":       func(n int) string { return "{" + list(`"channel":"tickers"`, n) + "}" },
+		"nesting":      func(n int) string { return strings.Repeat(`{"args":`, n) + `"${type}"` + strings.Repeat("}", n) },
+		"placeholders": func(n int) string { return "[" + list(`"a ${secret:key}"`, n) + "]" },
+		"JSON in text": func(n int) string { return strconv.Quote(`["${type}",` + list(`"tickers"`, n) + "]") },
+		"escapes":      func(n int) string { return strconv.Quote(list("tickers $${", n)) },
+	} {
+		expectLinear(t, name, func(n int) func() {
+			raw := []byte(source(n))
+			return func() {
+				if err := new(Template[exprEnv]).UnmarshalJSON(raw); err != nil {
+					t.Fatal(err)
+				}
+			}
+		})
+	}
+}
