@@ -49,6 +49,7 @@ func Decode(spec []byte, into any, checks ...func() error) error {
 		for _, check := range checks {
 			found = append(found, flattenErrors(check())...)
 		}
+		found = found[:min(len(found), maxErrors)] // setOffset reads the whole spec for each
 		for _, m := range found {
 			m.setOffset(spec)
 		}

@@ -1,6 +1,8 @@
 package resources
 
 import (
+	"errors"
+	"fmt"
 	"runtime"
 	"strconv"
 	"strings"
@@ -43,4 +45,23 @@ func TestTemplatesAreParsedInLinearTime(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestErrorsOfChecksArePlacedInLinearTime(t *testing.T) {
+	expectLinear(t, "errors", func(n int) func() {
+		var errs []error
+		for i := range n {
+			errs = append(errs, Wrong(fmt.Sprintf("list[%d]", i), "is wrong"))
+		}
+		spec := []byte(`{"list": [` + strings.Repeat("1,", n) + "1]}")
+		return func() {
+			var into struct {
+				List []int `json:"list"`
+			}
+			err := Decode(spec, &into, func() error { return errors.Join(errs...) })
+			if wrong, _ := errors.AsType[*Mistakes](err); wrong == nil || len(wrong.All) != maxErrors {
+				t.Fatalf("got %v; want %d errors", err, maxErrors)
+			}
+		}
+	})
 }
