@@ -17,6 +17,8 @@ const (
 	gapValue = "_gap"
 	// maxValueLen limits an escaped value, in bytes. It is also the limit of a whole topic.
 	maxValueLen = 128
+	// maxNameLen limits a name, in which each placeholder counts as maxValueLen. A batch holds a name for each message.
+	maxNameLen = 16 << 10
 )
 
 var (
@@ -184,6 +186,12 @@ func expandName(name string, m Message) string {
 
 const knownPlaceholders = "the placeholders are {kind}, {id} and members of the message, such as {data.symbol}"
 
+// checkNameLen returns a spec error if the name in text may exceed maxNameLen once it is filled in.
+func checkNameLen(field, text string) error {
+	return resources.WrongIf(len(text)+maxValueLen*strings.Count(text, "{") > maxNameLen, field,
+		fmt.Sprintf("has more than %d bytes, counting %d for each placeholder; shorten it", maxNameLen, maxValueLen))
+}
+
 // checkName validates the placeholders of a subject or topic, and passes an example of the result to checkExample.
 func checkName(field, text string, checkExample func(string) error) error {
 	n, err := parseName(text, nil)
@@ -198,5 +206,5 @@ func checkName(field, text string, checkExample func(string) error) error {
 	if strings.Contains(fixed, "${") {
 		err = resources.Overlooked(field, "has a $ before {kind} or {id}; remove it")
 	}
-	return errors.Join(err, checkExample(example))
+	return errors.Join(err, checkNameLen(field, text), checkExample(example))
 }

@@ -169,3 +169,14 @@ func expectUnsent(t *testing.T, s Sink, batch []Message, reason string, want ...
 		t.Errorf("%v are unsent (%v), want %v (%s)", got, err, want, reason)
 	}
 }
+
+func TestNamesAreLimited(t *testing.T) {
+	for placeholders, isRefused := range map[int]bool{100: false, 130: true} {
+		name := strings.Repeat("{data.s}", placeholders)
+		for _, err := range []error{(&natsSpec{Subject: name}).check(), (&redisSpec{Stream: name}).check(), (&redisSpec{Channel: name}).check()} {
+			if strings.Contains(fmt.Sprint(err), "more than 16384 bytes") != isRefused {
+				t.Errorf("%d placeholders: got %v; want a refusal for the length: %t", placeholders, err, isRefused)
+			}
+		}
+	}
+}

@@ -35,8 +35,8 @@ func (r *redisSpec) check() error {
 	return errors.Join(
 		resources.WrongIf(r.Stream == "" && r.Channel == "", "stream", "is missing, and so is channel; set one of them"),
 		resources.WrongIf(r.Stream != "" && r.Channel != "", "channel", "is set, and so is stream; set only one of them"),
-		checkTaggedName("stream", r.Stream),
-		checkTaggedName("channel", r.Channel),
+		checkNameLen("stream", r.Stream), checkTaggedName("stream", r.Stream),
+		checkNameLen("channel", r.Channel), checkTaggedName("channel", r.Channel),
 		r.Target.Check(),
 	)
 }
