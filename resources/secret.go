@@ -14,6 +14,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/feed/expr"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 )
 
@@ -202,7 +203,7 @@ func (s Secrets) RedactURL(raw string) string {
 // fillURL replaces each ${secret:name} in raw with value(before, name), where before is the output so far.
 func fillURL(raw string, value func(before, name string) (string, error)) (string, error) {
 	var b strings.Builder
-	for rest := raw; ; {
+	for rest := raw; b.Len()+len(rest) <= expr.MaxHeadBytes; {
 		before, from, found := strings.Cut(rest, "${secret:")
 		name, after, closed := strings.Cut(from, "}")
 		if !found || !closed {
@@ -220,4 +221,5 @@ func fillURL(raw string, value func(before, name string) (string, error)) (strin
 		b.WriteString(text)
 		rest = after
 	}
+	return "", expr.ErrHeadTooLarge
 }

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/feed/expr"
 )
 
 // Template is text with placeholders: ${expression}, or ${secret:name} for an entry of "secrets". "$${" is a literal
@@ -19,6 +21,8 @@ import (
 // Within JSON, values are escaped so that they cannot break out of their string. In an object or list, a string that
 // consists of a single expression is replaced by the value itself, of any type. In other text, strings are inserted
 // unchanged and other values as JSON.
+//
+// Filling fails if a URL, parameter or header exceeds 2 MiB, or other text is 16 MiB larger than the values of E.
 type Template[E any] []segment[E]
 
 // segment is one part of a template: literal text, an expression or a secret.
@@ -283,26 +287,36 @@ func (t Template[E]) Fill(values E, secrets map[string]Secret) (string, error) {
 	if len(t) == 1 && t[0].expression == nil && t[0].secret == "" {
 		return t[0].text, nil
 	}
-	var b strings.Builder
-	for _, p := range t {
-		text, err := p.fill(values, secrets)
-		if err != nil {
-			return "", err
-		}
-		b.WriteString(text)
-	}
-	return b.String(), nil
+	return t.render(values, expr.MaxTextBytes, func(p segment[E]) (string, error) { return p.fill(values, secrets) })
 }
 
 // FillValue is Fill for the value of a query parameter. If that is a single placeholder, nil is empty and a time has no
 // quotes.
 func (t Template[E]) FillValue(values E, secrets map[string]Secret) (string, error) {
-	if len(t) != 1 {
-		return t.Fill(values, secrets)
+	return t.render(values, expr.MaxHeadBytes, func(p segment[E]) (string, error) {
+		p.isWhole = p.isWhole || len(t) == 1
+		return p.fill(values, secrets)
+	})
+}
+
+// render joins the results of fill for all segments, and stops at limit, which is one of the two in package expr.
+func (t Template[E]) render(values E, limit int, fill func(segment[E]) (string, error)) (string, error) {
+	var b strings.Builder
+	tooLarge := expr.ErrHeadTooLarge
+	for _, p := range t {
+		text, err := fill(p)
+		if err != nil {
+			return "", err
+		}
+		if limit == expr.MaxTextBytes && b.Len()+len(text) > limit { // measuring the input is slow, and rarely needed
+			limit, tooLarge = limit+expr.InputSize(values), expr.ErrTextTooLarge
+		}
+		if b.Len()+len(text) > limit {
+			return "", tooLarge
+		}
+		b.WriteString(text)
 	}
-	only := t[0]
-	only.isWhole = true
-	return only.fill(values, secrets)
+	return b.String(), nil
 }
 
 // fill renders one segment according to its mode.
@@ -381,8 +395,8 @@ func (s segment[E]) source() string {
 // FillURL returns a URL whose values are escaped for the path or the query. A value in the path must not be empty, "."
 // or "..", which would name another resource. Secrets are left for Secrets.FillURL.
 func (t Template[E]) FillURL(values E) (string, error) {
-	return t.fillEscaped(values, func(before, value string) (string, bool) {
-		if strings.Contains(before, "?") {
+	return t.fillEscaped(values, func(value string, inQuery bool) (string, bool) {
+		if inQuery {
 			return url.QueryEscape(value), true
 		}
 		return url.PathEscape(value), value != "" && value != "." && value != ".."
@@ -391,29 +405,28 @@ func (t Template[E]) FillURL(values E) (string, error) {
 
 // FillHeader returns a header's value. In the values filled in, every byte but printable ASCII is percent-encoded.
 func (t Template[E]) FillHeader(values E) (string, error) {
-	return t.fillEscaped(values, func(_, value string) (string, bool) { return PercentEncode(value, ""), true })
+	return t.fillEscaped(values, func(value string, _ bool) (string, bool) { return PercentEncode(value, ""), true })
 }
 
-// fillEscaped renders the template, passing each expression's value and the output so far to escape. escape returns
-// false for a value that is not allowed in a URL path. Secret placeholders are left in place.
-func (t Template[E]) fillEscaped(values E, escape func(before, value string) (string, bool)) (string, error) {
-	var b strings.Builder
-	for _, p := range t {
+// fillEscaped renders the template, passing each expression's value to escape, and whether it follows a "?". escape
+// returns false for a value that is not allowed in a URL path. Secret placeholders are left in place.
+func (t Template[E]) fillEscaped(values E, escape func(value string, inQuery bool) (string, bool)) (string, error) {
+	inQuery := false
+	return t.render(values, expr.MaxHeadBytes, func(p segment[E]) (string, error) {
 		if p.expression == nil {
-			b.WriteString(p.source())
-			continue
+			inQuery = inQuery || strings.Contains(p.source(), "?")
+			return p.source(), nil
 		}
 		text, err := p.evalText(values)
 		if err != nil {
 			return "", fmt.Errorf("fill in ${%s}: %w", p.expression, err)
 		}
-		text, ok := escape(b.String(), text)
+		text, ok := escape(text, inQuery)
 		if !ok {
 			return "", fmt.Errorf(`fill in ${%s}: a path segment cannot be empty, "." or ".."`, p.expression)
 		}
-		b.WriteString(text)
-	}
-	return b.String(), nil
+		return text, nil
+	})
 }
 
 // evalText returns the value of an expression as text: strings and times without quotes, all else as JSON.
@@ -424,6 +437,9 @@ func (s segment[E]) evalText(values E) (string, error) {
 	}
 	if value == nil {
 		return "", fmt.Errorf("the value is nil; add a default, such as ${%s ?? 'none'}", s.expression)
+	}
+	if text, _ := value.(string); len(text) > expr.MaxHeadBytes { // before escaping multiplies it
+		return "", expr.ErrHeadTooLarge
 	}
 	raw, err := EncodeJSON(value)
 	text := string(raw)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/drm-cluster/drm/internal/feed/expr"
 )
 
 // In forms and XML, a value from a server or a message is always escaped, so that it arrives as it came. The author of
@@ -29,22 +31,22 @@ func (s segment[E]) matchesSource(pattern *regexp.Regexp) bool {
 // placeholder that doesn't follow "name=" may stand for whole fields, and is filled in unchanged. So is an expression
 // that begins another field with a "&" of its own, as in a=1${cursor == "" ? "" : "&b=" + cursor}.
 func (t Template[E]) FillForm(values E, secrets map[string]Secret) (string, error) {
-	form := ""
-	for _, p := range t {
-		p.isWhole = strings.HasSuffix(form, "=")
+	inValue, atValue := false, false // the text so far ends within a field's value, and with "="
+	return t.render(values, expr.MaxTextBytes, func(p segment[E]) (string, error) {
+		p.isWhole = atValue
 		text, err := p.fill(values, secrets)
-		if err != nil {
+		if err != nil || text == "" {
 			return "", err
 		}
-		inValue := strings.LastIndexByte(form, '=') > strings.LastIndexByte(form, '&')
 		addsField := !p.isWhole && p.expression != nil && strings.HasPrefix(text, "&") && strings.Contains(p.expression.String(), "&")
 		isEscaped := (!p.isReceived() || p.matchesSource(percentEscape)) && isFormEscaped(text)
 		if (p.expression != nil || p.secret != "") && !addsField && inValue && !isEscaped {
 			text = url.QueryEscape(text)
 		}
-		form += text
-	}
-	return form, nil
+		last := strings.LastIndexAny(text, "=&")
+		inValue, atValue = last < 0 && inValue || last >= 0 && text[last] == '=', strings.HasSuffix(text, "=")
+		return text, nil
+	})
 }
 
 var (
@@ -67,24 +69,24 @@ var xmlMarkup = regexp.MustCompile(`</|/>|&#?\w+;|\w=\\?["']`)
 // escaped them. An expression that writes markup itself, as in ${'<a>' + cursor + '</a>'}, is filled in unchanged.
 func (t Template[E]) FillXML(values E, secrets map[string]Secret) (string, error) {
 	const openCDATA, closeCDATA = "<![CDATA[", "]]>"
-	var document strings.Builder
-	for _, p := range t {
+	inCDATA, tail := false, "" // tail ends the text so far, because a marker may span segments
+	return t.render(values, expr.MaxTextBytes, func(p segment[E]) (string, error) {
 		text, err := p.fill(values, secrets)
-		if err != nil {
-			return "", err
+		switch {
+		case err != nil, p.text != "", p.matchesSource(xmlMarkup):
+		case inCDATA:
+			text = strings.ReplaceAll(text, closeCDATA, "]]"+closeCDATA+openCDATA+">")
+		case p.isReceived() || !isXMLContent(text):
+			var escaped strings.Builder
+			_ = xml.EscapeText(&escaped, []byte(text)) // a Builder never fails
+			text = escaped.String()
 		}
-		switch before := document.String(); {
-		case p.text != "", p.matchesSource(xmlMarkup):
-			document.WriteString(text)
-		case strings.LastIndex(before, openCDATA) > strings.LastIndex(before, closeCDATA):
-			document.WriteString(strings.ReplaceAll(text, closeCDATA, "]]"+closeCDATA+openCDATA+">"))
-		case !p.isReceived() && isXMLContent(text):
-			document.WriteString(text)
-		default:
-			_ = xml.EscapeText(&document, []byte(text)) // a Builder never fails
+		tail = tail[max(0, len(tail)-len(openCDATA)):] + text
+		if opened, closed := strings.LastIndex(tail, openCDATA), strings.LastIndex(tail, closeCDATA); opened != closed {
+			inCDATA = opened > closed
 		}
-	}
-	return document.String(), nil
+		return text, err
+	})
 }
 
 // isXMLContent reports whether text is well-formed as the content of an element.

@@ -47,6 +47,18 @@ func TestTemplatesAreParsedInLinearTime(t *testing.T) {
 	}
 }
 
+func TestFormsAreFilledInLinearTime(t *testing.T) {
+	expectLinear(t, "form", func(n int) func() {
+		var form Template[exprEnv]
+		err := form.UnmarshalText([]byte(strings.Repeat("channel=${secret:key}&", n)))
+		return func() {
+			if _, fillErr := form.FillForm(exprEnv{}, Secrets{"key": {literal: "tickers"}}); err != nil || fillErr != nil {
+				t.Fatal(err, fillErr)
+			}
+		}
+	})
+}
+
 func TestErrorsOfChecksArePlacedInLinearTime(t *testing.T) {
 	expectLinear(t, "errors", func(n int) func() {
 		var errs []error

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/drm-cluster/drm/internal/feed/expr"
 	"github.com/drm-cluster/drm/internal/feed/paging"
 )
 
@@ -44,12 +45,13 @@ func (s *spec) describeQuery() string {
 	if _, err := s.Body.template.Fill(paging.Env{}, s.Secrets); err != nil {
 		return ""
 	}
-	query := url.Values{}
+	query, size := url.Values{}, 0
 	for name, t := range s.Query {
 		switch value, err := t.Fill(paging.Env{}, s.Secrets); {
-		case err != nil:
+		case err != nil, size+len(value) > expr.MaxHeadBytes:
 			return ""
 		case value != "":
+			size += len(value)
 			query.Set(name, value)
 		}
 	}

@@ -164,3 +164,17 @@ func TestRequestHashIsThatOfEarlierReleases(t *testing.T) {
 		t.Errorf("got the hash %s, of the query %s; want %s", got, s.describeQuery(), want)
 	}
 }
+
+func TestQueryIsLimitedAsAWhole(t *testing.T) {
+	const query = `, "query": {"a": "${repeat('a', 900000)}", "b": "${repeat('b', 900000)}", "c": "${repeat('c', 900000)}"}`
+	rig, spec := newRig(t), serve(t, respondWith("1")).spec(t, query)
+	rig.pollData(rig.startPoller("a", spec))
+	rig.expectState("a", "backing_off", "query: the placeholders make the URL or the headers larger than 2 MiB")
+	s, err := readSpec([]byte(spec))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if size := len(s.describeQuery()); size > 0 {
+		t.Errorf("the description of the query has %d bytes; want none", size)
+	}
+}

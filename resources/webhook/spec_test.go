@@ -188,6 +188,13 @@ func TestEventThatDoesNotFitTheRequest(t *testing.T) {
 	}
 }
 
+// If no event could be sent, the events wait for a corrected spec.
+func TestRequestThatIsTooLarge(t *testing.T) {
+	many := strings.Repeat("${repeat('wxyz', 250000)}", 400)
+	senderTo(t, "http://127.0.0.1:1/?a=${id}"+many, "").try(t.Context()).expect(t, unsendable, "larger than 2 MiB")
+	senderTo(t, "http://127.0.0.1:1/?a="+many, "").try(t.Context()).expect(t, notSent, "larger than 2 MiB")
+}
+
 // A spec can't let an event choose the host. A header that released versions sent literally keeps running.
 func TestTemplatesAreChecked(t *testing.T) {
 	for fields, wantText := range map[string]string{

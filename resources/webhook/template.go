@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/feed/expr"
 	"github.com/drm-cluster/drm/internal/feed/placeholder"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
@@ -92,7 +93,14 @@ func (s *spec) fillDelivery(f filler, h http.Header, body []byte) (string, error
 	if err == nil {
 		return to, nil
 	}
-	for part := range slices.Chunk(s.deliveries.JoinTemplates(), 1) {
+	all := s.deliveries.JoinTemplates()
+	if errors.Is(err, expr.ErrHeadTooLarge) { // the loop would evaluate the placeholders beyond the limit
+		if usesEvent(all) {
+			err = eventError{err}
+		}
+		return "", err
+	}
+	for part := range slices.Chunk(all, 1) {
 		_, otherErr := f.ReadSecrets(part)
 		if !usesEvent(part) {
 			_, otherErr = f.FillParam(part)

@@ -13,6 +13,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/feed/expr"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/placeholder"
@@ -206,6 +207,9 @@ func (rs *resumeState) resumeTarget(s *spec, f filler) (dialTarget, error) {
 		return dialTarget{}, nil
 	}
 	to, err := f.FillText(rs.spec.URL)
+	if len(to) > expr.MaxHeadBytes {
+		err = expr.ErrHeadTooLarge
+	}
 	if err != nil {
 		return dialTarget{}, err
 	}

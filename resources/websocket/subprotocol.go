@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/drm-cluster/drm/internal/feed/expr"
 	"github.com/drm-cluster/drm/internal/feed/placeholder"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -57,6 +58,7 @@ func (s *spec) checkSubprotocol(field string, p subprotocol) error {
 // no credentials, so it is offered only those that are plain text.
 func (sock *socket) fillSubprotocols(to dialTarget, token string) (offered []string, _ error) {
 	to.filler.Values.Token = token
+	size := 0
 	for i, p := range sock.spec.Subprotocols {
 		if _, isWritten := p.Written.Written(); to.foreign && (!isWritten || p.Template != nil) {
 			continue
@@ -64,8 +66,10 @@ func (sock *socket) fillSubprotocols(to dialTarget, token string) (offered []str
 		switch value, err := to.filler.FillEntry(p); {
 		case err != nil:
 			return nil, fmt.Errorf("set subprotocols[%d]: %w", i, err)
+		case size+len(value) > expr.MaxHeadBytes:
+			return nil, fmt.Errorf("set subprotocols: %w", expr.ErrHeadTooLarge)
 		case resources.IsToken(value):
-			offered = append(offered, value)
+			offered, size = append(offered, value), size+len(value)
 		case value != "":
 			return nil, fmt.Errorf("set subprotocols[%d]: its value %s", i, invalidSubprotocol)
 		}

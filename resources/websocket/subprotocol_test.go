@@ -104,6 +104,14 @@ func TestSubprotocolErrors(t *testing.T) {
 	}
 }
 
+func TestSubprotocolsAreLimitedTogether(t *testing.T) {
+	url, _ := serveOffers(t)
+	h := start(t, url, `, "subprotocols": [`+strings.Repeat(`"${repeat('a', 900000)}", `, 3)+`"v2"]`)
+	if got, want := h.awaitProblem().Err.Error(), "larger than 2 MiB"; !strings.Contains(got, want) {
+		t.Errorf("got %.200q, want %q", got, want)
+	}
+}
+
 func TestSubprotocolSpecErrors(t *testing.T) {
 	for fields, want := range map[string]string{
 		`"subprotocols": [""]`:                                   "subprotocols[0] is empty",

@@ -98,3 +98,16 @@ func FuzzTemplate(f *testing.F) {
 		}
 	})
 }
+
+func TestResumeURLIsLimited(t *testing.T) {
+	s, err := readSpec([]byte(`{"url": "wss://x.example/", "resume": {"capture": {"id": "data.id"}, "url": "wss://x.example/${repeat(resume.id, 900000)}"}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	rs := resumeState{spec: s.Resume}
+	rs.latest.values = map[string]any{"id": "abc"}
+	_, err = rs.resumeTarget(s, filler{Values: sendEnv{exprEnv: exprEnv{Resume: rs.values()}}})
+	if want := "larger than 2 MiB"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %.200v, want %q", err, want)
+	}
+}

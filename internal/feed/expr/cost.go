@@ -386,16 +386,25 @@ func isResultTooLarge(result, input any) bool {
 	if storedCost(maxCost, result) <= maxCost {
 		return false
 	}
-	exceeds := func(allowed costAccumulator) bool {
-		for _, field := range reflect.VisibleFields(reflect.TypeOf(input)) {
-			if field.IsExported() {
-				allowed.add(reflect.ValueOf(input).FieldByIndex(field.Index).Interface(), 0)
-			}
-		}
-		return storedCost(allowed.sum, result) > allowed.sum
+	exceeds := func(opens bool) bool {
+		allowed := maxCost + inputCost(input, opens)
+		return storedCost(allowed, result) > allowed
 	}
 	// The first comparison usually suffices, and parses nothing.
-	return exceeds(costAccumulator{sum: maxCost, limit: math.MaxInt}) && exceeds(costAccumulator{sum: maxCost, limit: math.MaxInt, opens: true})
+	return exceeds(false) && exceeds(true)
+}
+
+// inputCost returns the cost of the exported fields of env, or 0 if it is not a struct. See costAccumulator for opens.
+func inputCost(env any, opens bool) int {
+	a := costAccumulator{limit: math.MaxInt, opens: opens}
+	if v := reflect.ValueOf(env); v.Kind() == reflect.Struct {
+		for _, field := range reflect.VisibleFields(v.Type()) {
+			if field.IsExported() {
+				a.add(v.FieldByIndex(field.Index).Interface(), 0)
+			}
+		}
+	}
+	return a.sum
 }
 
 // meterFunc wraps the named built-in function so that it is charged for its input and output. Errors and panics are

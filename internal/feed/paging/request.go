@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/feed/expr"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/placeholder"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
@@ -44,13 +45,20 @@ func (pg *Pager) buildRequest(values Env) (q request, err error) {
 	if err != nil {
 		return q, errors.New("parse url: malformed URL") // Check rejects such a URL
 	}
+	params, size := url.Values{}, len(address)
 	for _, name := range slices.Sorted(maps.Keys(p.Query)) {
 		switch value, err := filler.FillParam(p.Query[name]); {
 		case err != nil:
 			return q, fmt.Errorf("query.%s: %w", name, err)
 		case value != "":
-			q.url = withQueryParam(q.url, name, value)
+			params.Set(name, value)
+			if size += len(url.QueryEscape(name) + "=&" + url.QueryEscape(value)); size > expr.MaxHeadBytes {
+				return q, fmt.Errorf("query: %w", expr.ErrHeadTooLarge)
+			}
 		}
+	}
+	if len(params) > 0 {
+		q.url = withQueryParams(q.url, params)
 	}
 	body := p.Request.Body
 	if p.Body != nil {
@@ -105,7 +113,7 @@ func (r request) withParam(name string, value any) request {
 	r.body = body
 	if !had {
 		valueText, _ := pipeline.FormatScalar(value)
-		r.url = withQueryParam(r.url, name, valueText)
+		r.url = withQueryParams(r.url, url.Values{name: {valueText}})
 	}
 	return r
 }
@@ -139,16 +147,16 @@ func setMember(body []byte, path []string, value any) (changed []byte, had bool)
 	return changed, had || exists
 }
 
-// withQueryParam returns a copy of u with one query parameter set. The other parameters keep their exact text, because
+// withQueryParams returns a copy of u with params set in its query. The other parameters keep their exact text, because
 // servers differ in how they parse a query.
-func withQueryParam(u *url.URL, name, value string) *url.URL {
+func withQueryParams(u *url.URL, params url.Values) *url.URL {
 	others := slices.DeleteFunc(strings.Split(u.RawQuery, "&"), func(part string) bool {
 		key, _, _ := strings.Cut(part, "=")
 		key, err := url.QueryUnescape(key)
-		return part == "" || err == nil && key == name
+		return part == "" || err == nil && params.Has(key)
 	})
 	to := *u
-	to.RawQuery = strings.Join(append(others, url.QueryEscape(name)+"="+url.QueryEscape(value)), "&")
+	to.RawQuery = strings.Join(append(others, params.Encode()), "&")
 	return &to
 }
 

@@ -78,7 +78,7 @@ func (f Filler[E]) fill(t resources.Template[E], render renderFunc[E]) (text str
 		t = replaceTokenParsers(t, values)
 	}
 	text, err = render(t, values, f.Secrets)
-	if common.Secret != nil || common.Token != missingToken && t.Uses("token") {
+	if err == nil && (common.Secret != nil || common.Token != missingToken && t.Uses("token")) {
 		f.Hidden.Add(key, listComputed(t, values, text)...)
 	}
 	return text, err

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/feed/expr"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -113,6 +114,7 @@ func (f Filler[E]) FillHeaders(h Headers[E], into http.Header, method, to string
 		}
 		findCommon(&f.Values).Request = request{Method: method, Path: cmp.Or(u.EscapedPath(), "/"), Query: u.RawQuery, Target: u.RequestURI(), Body: string(body)}
 	}
+	size := 0
 	for name, header := range h {
 		if header.Template == nil {
 			continue
@@ -126,6 +128,9 @@ func (f Filler[E]) FillHeaders(h Headers[E], into http.Header, method, to string
 			into.Del(name)
 		default:
 			into.Set(name, resources.PercentEncode(value, ""))
+		}
+		if size += len(into.Get(name)); size > expr.MaxHeadBytes {
+			return fmt.Errorf("set headers: %w", expr.ErrHeadTooLarge)
 		}
 	}
 	return nil
@@ -152,7 +157,9 @@ func (f Filler[E]) fillHeader(t resources.Template[E]) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		value.WriteString(text)
+		if value.WriteString(text); value.Len() > expr.MaxHeadBytes {
+			return "", expr.ErrHeadTooLarge
+		}
 	}
 	return strings.TrimSpace(value.String()), nil // a block in YAML ends with a line break
 }
