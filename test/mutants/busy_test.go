@@ -70,9 +70,9 @@ var busyMutants = []mutant{
 		in:    "resources/websocket", test: "TestLargeMessageWaitsUnparsed", output: `bytes kept`,
 	},
 	{
-		rule: "Sockets count until they have been read.", broken: "only while the sink is blocked",
-		edits: []edit{{"internal/base/footprint/limit.go", "!isBlocked && unread == 0", "!isBlocked"}},
-		in:    "internal/base/footprint", test: "TestSocketCountsUntilItHasBeenRead", output: `after the sink has returned`,
+		rule: "Sockets count against the memory.", broken: "what they can take is ignored",
+		edits: []edit{{"internal/base/footprint/limit.go", "limit-a.sockets", "limit"}},
+		in:    "internal/base/footprint", test: "TestMemoryIsWhatTheSocketsLeaveOfTheLowerLimit", output: `sockets: want 300`,
 	},
 	{
 		rule: "Rejected messages count against the budget.", broken: "probes ignore it",

@@ -15,8 +15,8 @@ import (
 	"github.com/drm-cluster/drm/test/wait"
 )
 
-// memoryLimit is that of the container in which a node of these scenarios could run.
-const memoryLimit = 128 << 20
+// memoryLimit is that of the shipped sidecar.
+const memoryLimit = 256 << 20
 
 // startLimitedFlood is startFlood for a node with memoryLimit, whose sink at /flaky is down.
 func startLimitedFlood(t *testing.T, program string) *flood {
@@ -61,7 +61,7 @@ func (f *flood) readMetric(name string) func() int64 {
 
 // playFullBuffers sends twice the node's memory to feeds whose sink is down, each within its own buffer's limits.
 func playFullBuffers(t *testing.T, program string) {
-	const feeds, backlog, size, healthyBacklog = 100, 1000, 2600, 500
+	const feeds, backlog, size, healthyBacklog = 200, 1000, 2600, 500
 	f := startLimitedFlood(t, program)
 	readBuffered := f.readMetric("drm_buffered_bytes")
 	f.putCopies(websockets, "blocked", feeds, f.newFeed(websockets, backlog, size, "/flaky"))
@@ -78,7 +78,7 @@ func playFullBuffers(t *testing.T, program string) {
 
 // playSnapshots sends each feed one list, while the sink is down. Parsed and split, they would take twice the memory.
 func playSnapshots(t *testing.T, program string, k *kind) {
-	const feeds, rows = 30, 15_000
+	const feeds, rows = 30, 30_000
 	f := startLimitedFlood(t, program)
 	spec := f.newFeed(k, 1, 0, "/flaky")
 	f.putCopies(k, "book", feeds, addFields(spec, provider.Spec{"url": fmt.Sprint(spec["url"], "&rows=", rows), "items": "data"}))

@@ -3,7 +3,6 @@ package footprint
 import (
 	"cmp"
 	"math"
-	"net"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -13,42 +12,35 @@ import (
 	"time"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
-
-	"github.com/drm-cluster/drm/internal/base/tcp"
 )
 
-const (
-	socketInterval = time.Second      // between measurements of the sockets of blocked feeds
-	systemInterval = 10 * time.Second // at least, between readings of the system's limit, which can change in place
-)
+// systemInterval is the time between two readings of the system's limit, which can change in place.
+const systemInterval = 10 * time.Second
 
-// account knows the memory of a process, which parts.go divides: the lower of the system's limit and GOMEMLIMIT, less
-// what the sockets of blocked feeds can take. The kernel fills those once a feed stops reading, and charges the cgroup.
-// They count for at most half, because most never fill.
+// account knows the memory of a process, which parts.go divides: the lower of the system's limit and GOMEMLIMIT, less the
+// capacity of the feeds' sockets (socket.go). Those count for at most half, because most never fill.
 type account struct {
 	readSystem func() int64
 	start      func() // begins the updates, once
 	memory     atomic.Int64
 	buffers    Budget
 
-	mu       sync.Mutex
-	sockets  map[*Socket]bool // whether its feed is still blocked
-	system   int64            // the last result of readSystem
-	systemAt time.Time        // when that was checked
+	mu     sync.Mutex
+	system int64 // the last result of readSystem
 	// runtimeLimit is GOMEMLIMIT once SetRuntimeLimit has taken the runtime's limit over, and until then 0.
 	runtimeLimit int64
-	// The bytes that the sockets hold and can hold, and the live data outside the buffers.
-	unread, capacity, others int64
+	others       int64 // the live data outside the buffers
+	sockets      int64 // the sum of Socket.capacity
 }
 
 var process = newAccount(readSystemLimit)
 
 func newAccount(readSystem func() int64) *account {
-	a := &account{readSystem: readSystem, sockets: map[*Socket]bool{}}
+	a := &account{readSystem: readSystem}
 	a.buffers.measureReserve = func() int64 { return a.memory.Load() / bufferDivisor }
 	a.start = sync.OnceFunc(func() {
-		a.update(func() { a.system = readSystem() })
-		afterCollection(a.followSockets) // a timer must not belong to the caller's synctest bubble
+		a.readLimit()
+		afterCollection(a.followSystem) // a timer must not belong to the caller's synctest bubble
 		a.followCollections()
 	})
 	return a
@@ -92,18 +84,12 @@ func (a *account) update(change func()) {
 	defer a.mu.Unlock()
 	change()
 	limit, before := min(cmp.Or(a.runtimeLimit, debug.SetMemoryLimit(-1)), a.system), a.buffers.total()
-	memory := max(limit-a.capacity, limit/2)
+	memory := max(limit-a.sockets, limit/2)
 	a.memory.Store(memory)
 	a.buffers.lendUpTo(memory/100*ceilingPercent-a.others, before)
-	if a.runtimeLimit > 0 { // while the sockets leave their room unused, the collector may have what it needs of that
-		debug.SetMemoryLimit(max(memory, min(2*(a.others+a.buffers.Used()), limit-a.unread)))
-	}
-}
-
-// checkSystem reads the system's limit if that is due. The caller holds a.mu.
-func (a *account) checkSystem() {
-	if time.Since(a.systemAt) >= systemInterval {
-		a.system, a.systemAt = a.readSystem(), time.Now()
+	if a.runtimeLimit > 0 {
+		// Garbage makes way for the sockets, but the collector keeps what it needs. Buffers are cheap to collect.
+		debug.SetMemoryLimit(min(max(memory, 2*a.others+a.buffers.Used()/4*5), limit))
 	}
 }
 
@@ -112,56 +98,23 @@ func afterCollection(f func()) { runtime.AddCleanup(new(*byte), func(f func()) {
 
 // followCollections measures the live data after each garbage collection.
 func (a *account) followCollections() {
+	before := a.buffers.Used()
 	afterCollection(func() {
 		samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
 		metrics.Read(samples)
-		a.update(func() {
-			a.others = max(int64(samples[0].Value.Uint64()+samples[1].Value.Uint64())-a.buffers.Used(), 0)
-			a.checkSystem()
-		})
+		used := max(before, a.buffers.Used()) // on a busy node this runs late, and buffers may have been delivered since
+		a.update(func() { a.others = max(int64(samples[0].Value.Uint64()+samples[1].Value.Uint64())-used, 0) })
 		a.followCollections()
 	})
 }
 
-// followSockets measures the sockets now and at every socketInterval.
-func (a *account) followSockets() {
-	a.update(func() {
-		if a.measureSockets(); a.buffers.Used() > 0 { // a process whose feeds all wait has few collections
-			a.checkSystem()
-		}
-	})
-	time.AfterFunc(socketInterval, a.followSockets)
+// followSystem reads the system's limit now and at every systemInterval.
+func (a *account) followSystem() {
+	a.readLimit()
+	time.AfterFunc(systemInterval, a.followSystem)
 }
 
-// measureSockets measures the sockets of blocked feeds, and forgets those that have been read since. The caller holds
-// a.mu.
-func (a *account) measureSockets() {
-	a.unread, a.capacity = 0, 0
-	seen := map[*net.TCPConn]bool{} // streams of HTTP/2 share one
-	for s, isBlocked := range a.sockets {
-		var unread, capacity int64
-		if conn := s.Conn.Load(); !seen[conn] {
-			seen[conn] = true
-			unread, capacity = tcp.MeasureReceiveBuffer(conn)
-		}
-		if a.unread, a.capacity = a.unread+unread, a.capacity+capacity; !isBlocked && unread == 0 {
-			delete(a.sockets, s)
-		}
-	}
-}
-
-// Socket counts the connection of a feed against the memory, from when its sink is blocked until it has caught up.
-type Socket struct {
-	Conn atomic.Pointer[net.TCPConn] // may be nil or closed
-}
-
-// SetBlocked says whether the sink is blocked. The last call must pass false.
-func (s *Socket) SetBlocked(blocked bool) {
-	process.update(func() {
-		if _, isCounted := process.sockets[s]; !isCounted {
-			_, capacity := tcp.MeasureReceiveBuffer(s.Conn.Load()) // a fast feed fills it before the next measurement
-			process.unread, process.capacity = process.unread+capacity, process.capacity+capacity
-		}
-		process.sockets[s] = blocked
-	})
+func (a *account) readLimit() {
+	system := a.readSystem()
+	a.update(func() { a.system = system })
 }

@@ -27,24 +27,23 @@ func newTestAccount(t *testing.T, system *int64, runtimeLimit int64) *account {
 	before := debug.SetMemoryLimit(runtimeLimit)
 	t.Cleanup(func() { debug.SetMemoryLimit(before) })
 	a := newAccount(func() int64 { return *system })
-	a.update(a.checkSystem)
+	a.readLimit()
 	return a
 }
 
 func TestMemoryIsWhatTheSocketsLeaveOfTheLowerLimit(t *testing.T) {
-	for name, c := range map[string]struct{ runtime, live, unread, capacity, wantMemory, wantRuntime int64 }{
+	for name, c := range map[string]struct{ runtime, others, used, sockets, wantMemory, wantRuntime int64 }{
 		"no GOMEMLIMIT":             {9000, 50, 0, 0, 400, 400},
 		"a lower one":               {300, 50, 0, 0, 300, 300},
-		"sockets that may fill":     {9000, 50, 10, 100, 300, 300},
-		"those, and GOMEMLIMIT":     {300, 50, 10, 100, 200, 200},
-		"many idle connections":     {9000, 150, 10, 900, 200, 300},
-		"those, once they fill":     {9000, 150, 150, 900, 200, 250},
-		"more sockets than can fit": {9000, 150, 900, 900, 200, 200},
+		"sockets":                   {9000, 50, 0, 100, 300, 300},
+		"those, and GOMEMLIMIT":     {300, 50, 0, 100, 200, 200},
+		"more sockets than can fit": {9000, 50, 0, 900, 200, 200},
+		"those, and much data":      {9000, 100, 80, 900, 200, 300},
+		"more data than can fit":    {9000, 300, 0, 900, 200, 400},
 	} {
 		a := newTestAccount(t, new(int64(400*mib)), c.runtime*mib)
-		a.update(func() {
-			a.runtimeLimit, a.others, a.unread, a.capacity = c.runtime*mib, c.live*mib, c.unread*mib, c.capacity*mib
-		})
+		a.buffers.RecordUse(0, c.used*mib)
+		a.update(func() { a.runtimeLimit, a.others, a.sockets = c.runtime*mib, c.others*mib, c.sockets*mib })
 		if memory, runtime := a.memory.Load()/mib, debug.SetMemoryLimit(-1)/mib; memory != c.wantMemory || runtime != c.wantRuntime {
 			t.Errorf("%s: want %d MiB, and %d for the runtime, got %d and %d", name, c.wantMemory, c.wantRuntime, memory, runtime)
 		}
@@ -54,7 +53,7 @@ func TestMemoryIsWhatTheSocketsLeaveOfTheLowerLimit(t *testing.T) {
 func TestWorkingSinksKeepTheirRoomWhenTheMemoryShrinks(t *testing.T) {
 	a := newTestAccount(t, new(int64(800*mib)), math.MaxInt64)
 	a.buffers.RecordUse(0, 400*mib)
-	a.update(func() { a.capacity = 400 * mib })
+	a.update(func() { a.sockets = 400 * mib })
 	if got := a.buffers.FindFree() / mib; got != 40 || a.buffers.Covers(11*mib) {
 		t.Errorf("want the 40 MiB that were free, as a reserve, got %d and a size of %d", got, a.buffers.Size()/mib)
 	}
@@ -62,15 +61,16 @@ func TestWorkingSinksKeepTheirRoomWhenTheMemoryShrinks(t *testing.T) {
 
 func TestBuffersFollowARaisedLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		system := int64(100 * mib)
+		system := int64(10 * mib)
 		a := newTestAccount(t, &system, math.MaxInt64)
+		a.readSystem = func() int64 { system *= 10; return system }
+		a.followSystem()
 		for _, want := range []int64{55, 550} {
-			a.update(a.checkSystem)
 			if got := a.buffers.FindFree() / mib; got != want || debug.SetMemoryLimit(-1) != math.MaxInt64 {
 				t.Errorf("want %d MiB for buffers and a program's limit untouched, got %d and %d", want, got, debug.SetMemoryLimit(-1))
 			}
-			system *= 10
 			time.Sleep(systemInterval)
+			synctest.Wait()
 		}
 	})
 }

@@ -15,15 +15,11 @@ func IsEstablished(conn *net.TCPConn) (established bool) {
 	return established
 }
 
-// MeasureReceiveBuffer returns the kernel's memory for the data that has not been read, and the size up to which that
-// can grow unless the reader goes on. Both are 0 if conn is nil or closed.
-func MeasureReceiveBuffer(conn *net.TCPConn) (unread, capacity int64) {
-	control(conn, func(fd int) {
-		used, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MEMINFO) // its first member; 0 before Linux 4.12
-		size, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF)
-		unread, capacity = int64(used), int64(size)
-	})
-	return unread, capacity
+// MeasureCapacity returns the memory that the kernel would fill if conn were no longer read, or 0 if it is nil or closed.
+func MeasureCapacity(conn *net.TCPConn) int64 {
+	size := 0
+	control(conn, func(fd int) { size, _ = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF) })
+	return int64(size)
 }
 
 // control calls f with the descriptor of conn, unless that is nil or closed.

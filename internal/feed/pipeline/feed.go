@@ -9,6 +9,7 @@ import (
 	"unique"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/rates"
@@ -99,6 +100,7 @@ type Feed struct {
 
 	deliveryCtx context.Context             // see DeliveryContext
 	isOpen      atomic.Pointer[func() bool] // see WatchConnection; nil until then
+	socket      footprint.Socket            // see WatchSocket
 	sinkFails   atomic.Bool                 // the sink is blocked, and not merely slow
 
 	replays                    atomic.Bool
@@ -154,6 +156,7 @@ func (f *Feed) ShowDiscardedAsLost(n int) { f.recordLoss(n, errStopped) }
 // Close ends the feed, after CloseBuffer. It takes the result of the run, and returns it without secrets.
 func (f *Feed) Close(result error) error {
 	f.Gauge.Set("")
+	f.socket.Set(nil)
 	f.observeProblems()
 	f.Tokens.Close()
 	result = f.Tokens.Secrets.HideResult(f.ctx, result)
@@ -168,8 +171,9 @@ func (f *Feed) CountMessage() {
 	f.kind.Meter.Rates.Count(f.key, rates.Messages, 1)
 }
 
-// RecordMessage notes the time of a message, and copies it to clients that tail the resource.
+// RecordMessage notes the time and size of a message, and copies it to clients that tail the resource.
 func (f *Feed) RecordMessage(at time.Time, subject string, data []byte) {
+	f.socket.CountRead(len(data))
 	f.kind.Meter.Rates.Record(f.key, f.epoch, at, subject, data)
 }
 

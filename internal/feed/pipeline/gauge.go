@@ -3,16 +3,13 @@ package pipeline
 import (
 	"sync"
 
-	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/resources"
 )
 
-// Gauge counts one connection under its current state, in the metrics and in the node's memory. It is safe for concurrent
-// use.
+// Gauge counts one connection under its current state in the metrics. It is safe for concurrent use.
 type Gauge struct {
-	meter  *resources.Meter
-	kind   string
-	socket footprint.Socket
+	meter *resources.Meter
+	kind  string
 
 	mu             sync.Mutex
 	state, counted string // as set, and as counted
@@ -45,9 +42,6 @@ func (g *Gauge) updateMeter() {
 	state := g.state
 	if g.blocked && state == resources.StateConnected {
 		state = resources.StateSinkBlocked
-	}
-	if is := state == resources.StateSinkBlocked; is != (g.counted == resources.StateSinkBlocked) {
-		g.socket.SetBlocked(is)
 	}
 	g.meter.Connection(g.kind, g.counted, state)
 	g.counted = state

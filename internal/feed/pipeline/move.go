@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"context"
+	"crypto/tls"
 	"net"
 	"time"
 
@@ -13,11 +14,15 @@ import (
 // end that the reader has not reached, because that may be waiting for the sink.
 func (f *Feed) WatchConnection(isOpen func() bool) { f.isOpen.Store(&isOpen) }
 
-// WatchSocket is WatchConnection for a connection of the feed's own, whose unread data counts against the node's memory.
+// WatchSocket is WatchConnection for a connection whose unread data counts against the node's memory.
 func (f *Feed) WatchSocket(conn net.Conn) {
 	socket := tcp.Unwrap(conn) // a wrapper would be kept alive
-	f.Gauge.socket.Conn.Store(socket)
 	f.WatchConnection(func() bool { return socket == nil || tcp.IsEstablished(socket) })
+	if secure, ok := conn.(*tls.Conn); ok && secure.ConnectionState().NegotiatedProtocol == "h2" {
+		f.socket.Set(nil) // streams share it, and it is always read
+	} else {
+		f.socket.Set(socket)
+	}
 }
 
 // DescribeBacklog returns the facts by which the buffer judges an optional move.
