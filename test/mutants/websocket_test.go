@@ -71,7 +71,7 @@ var websocketMutants = []mutant{
 	},
 	{
 		rule: "Control rules see the values from before the message.", broken: "they see the captured ones",
-		edits: []edit{{"resources/websocket/session.go", "return s.applyControlRules(m, values)", "return s.applyControlRules(m, exprEnv{values.Data, s.resume.values()})"}},
+		edits: []edit{{"resources/websocket/session.go", "return s.applyControlRules(*m)", "m.values.Resume = s.resume.values()\nreturn s.applyControlRules(*m)"}},
 		in:    "resources/websocket", test: "TestResumeNeedsEvidence", output: `did not return`,
 	},
 	{

@@ -67,7 +67,7 @@ func findLowestLimit(sources ...memlimit.Provider) int64 {
 // own worker: a program configures its runtime itself.
 func SetRuntimeLimit() {
 	if process.start(); os.Getenv("GOMEMLIMIT") != "off" {
-		process.update(func() { process.runtimeLimit = debug.SetMemoryLimit(-1) })
+		process.update(func() { process.runtimeLimit = cmp.Or(process.runtimeLimit, debug.SetMemoryLimit(-1)) })
 	}
 }
 

@@ -93,17 +93,18 @@ func (f *Feed) Queue(b *Batch) (complete bool, err error) {
 			break
 		}
 		if b.packed != nil && f.config.Buffer == nil && (f.Position()+1)%FlushCount == 0 { // nothing else limits the queue
-			if err := f.Flush(); err != nil {
-				(*owner)(f).Dropped(resources.DropStopped, b.Len-n)
-				return false, err
-			}
+			_ = f.Flush() // if it fails, so does Push, whose position then keeps the message from counting as settled
 		}
 		i := b.takeItem(n)
 		switch err := f.Push(&i); {
-		case errors.Is(err, sink.ErrFull) && f.config.Buffer.OnFull != sink.FullDisconnect:
-			complete = false
-		case err != nil:
+		case err == nil:
+		case !errors.Is(err, sink.ErrFull):
+			(*owner)(f).Dropped(resources.DropStopped, b.Len-n-1)
 			return false, err
+		case f.config.Buffer.OnFull == sink.FullDisconnect:
+			return false, err
+		default:
+			complete = false
 		}
 	}
 	if f.observer != nil {
