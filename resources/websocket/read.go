@@ -30,16 +30,42 @@ type received struct {
 	expectedBy *handshakeStep // the handshake step that consumes it as a greeting; nil for other messages
 }
 
-// readMessage waits for the next message that is not skipped.
-func (s *session) readMessage() (m received, err error) {
-	before := s.heardAt
-	for m, err = s.readFrames(); errors.Is(err, errSkipped); m, err = s.readFrames() {
-		before = s.heardAt
+// frames is a message as it has arrived.
+type frames struct {
+	data   []byte
+	text   bool
+	before time.Time // session.heardAt before it
+}
+
+// readFrames waits for the next message that is not skipped. An idle connection waits here, so its callers keep their
+// stack frames small: with 2 KiB in use, the runtime no longer shrinks a stack to 4 KiB.
+func (s *session) readFrames() (frames, error) {
+	for {
+		before := s.heardAt
+		kind, reader, err := s.conn.NextReader()
+		if err != nil {
+			return frames{}, err
+		}
+		s.greeted, s.transport.inMessage = true, true
+		data, err := s.readAll(reader)
+		if s.transport.inMessage = err != nil && !errors.Is(err, errSkipped); !errors.Is(err, errSkipped) {
+			return frames{data, kind == websocket.TextMessage, before}, err
+		}
 	}
+}
+
+// readMessage waits for the next message, and decodes it.
+func (s *session) readMessage() (received, error) {
+	f, err := s.readFrames()
 	if err != nil {
 		return received{}, err
 	}
-	if m.data, m.text, err = s.spec.inflate(m.data, m.text); err != nil {
+	return s.decodeMessage(f)
+}
+
+// decodeMessage decompresses, parses and counts a message.
+func (s *session) decodeMessage(f frames) (m received, err error) {
+	if m.data, m.text, err = s.spec.inflate(f.data, f.text); err != nil {
 		s.logExprError(err)
 	}
 	if m.endTurn = func() {}; s.spec.parses {
@@ -47,7 +73,7 @@ func (s *session) readMessage() (m received, err error) {
 		s.parseMessage(&m)
 	}
 	if m.isPong = s.isPong(m.values); m.isPong {
-		s.heardAt = before // pongs do not reset idle_timeout
+		s.heardAt = f.before // pongs do not reset idle_timeout
 		return m, nil
 	}
 	s.feed.CountMessage()
@@ -59,18 +85,6 @@ func (s *session) readMessage() (m received, err error) {
 		return received{}, cause
 	}
 	return m, nil
-}
-
-// readFrames waits for the next message, and returns only its data and type.
-func (s *session) readFrames() (received, error) {
-	kind, reader, err := s.conn.NextReader()
-	if err != nil {
-		return received{}, err
-	}
-	s.greeted, s.transport.inMessage = true, true
-	data, err := s.readAll(reader)
-	s.transport.inMessage = err != nil && !errors.Is(err, errSkipped)
-	return received{data: data, text: kind == websocket.TextMessage}, err
 }
 
 // isPong reports whether a message matches ping.pong. An expression error counts as false and is not logged, because

@@ -124,17 +124,26 @@ func (s *session) finish(err error) *failure {
 // readMessages handles messages until the connection fails.
 func (s *session) readMessages() error {
 	for {
-		m, err := s.readMessage()
+		f, err := s.readFrames()
+		if err == nil {
+			err = s.handleFrames(f)
+		}
 		if err != nil {
 			return err
 		}
-		if err := s.step(func() error { return s.handleMessage(&m) }); err != nil {
-			return err
-		}
-		if !m.isPong {
-			s.waitingSince = time.Now()
-		}
 	}
+}
+
+// handleFrames is one round of readMessages.
+func (s *session) handleFrames(f frames) error {
+	m, err := s.decodeMessage(f)
+	if err == nil {
+		err = s.step(func() error { return s.handleMessage(&m) })
+	}
+	if !m.isPong {
+		s.waitingSince = time.Now()
+	}
+	return err
 }
 
 // handleMessage queues a message for the sink, captures values from it, replies to it, and applies the control rules.

@@ -108,9 +108,12 @@ func (a *account) followCollections() {
 	})
 }
 
-// followSystem reads the system's limit now and at every systemInterval.
+// followSystem reads the system's limit now and at every systemInterval, while there are buffers. In an idle process,
+// that would map megabytes of the executable again.
 func (a *account) followSystem() {
-	a.readLimit()
+	if a.buffers.Used() > 0 {
+		a.readLimit()
+	}
 	time.AfterFunc(systemInterval, a.followSystem)
 }
 

@@ -64,9 +64,10 @@ func TestBuffersFollowARaisedLimit(t *testing.T) {
 		system := int64(10 * mib)
 		a := newTestAccount(t, &system, math.MaxInt64)
 		a.readSystem = func() int64 { system *= 10; return system }
+		a.buffers.RecordUse(0, 1)
 		a.followSystem()
 		for _, want := range []int64{55, 550} {
-			if got := a.buffers.FindFree() / mib; got != want || debug.SetMemoryLimit(-1) != math.MaxInt64 {
+			if got := a.buffers.total() / mib; got != want || debug.SetMemoryLimit(-1) != math.MaxInt64 {
 				t.Errorf("want %d MiB for buffers and a program's limit untouched, got %d and %d", want, got, debug.SetMemoryLimit(-1))
 			}
 			time.Sleep(systemInterval)

@@ -65,3 +65,19 @@ func TestFeedWithoutBufferQueuesALongListInParts(t *testing.T) {
 		}
 	})
 }
+
+// A source must not forget a message at which the run has ended, although the sink has all that was queued.
+func TestMessageWithUnqueuedItemsIsNotSettled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newRig(t, `{}`, cluster.Claim{}).kind.Open(t.Context(), cluster.Claim{Held: t.Context(), Report: func(cluster.Condition) {}}, Config{})
+		for range FlushCount - 1 {
+			_ = f.Push(&Item{Data: []byte("1")})
+		}
+		f.CloseBuffer(nil)
+		list := []any{1, 2}
+		_, err := f.Queue(new(new(Rules[testEnv]).ApplyToItems(f, nil, Item{Data: make([]byte, footprint.LargeMessage)}, nil, testEnv{}, list)))
+		if _ = f.Close(nil); err == nil || f.Settled() != FlushCount-1 || f.IsSettled(f.Position()) {
+			t.Errorf("want an error and a position beyond %d, got %v and %d, with %d settled", FlushCount-1, err, f.Position(), f.Settled())
+		}
+	})
+}
