@@ -13,8 +13,11 @@ const (
 	parsedFactor = 20
 )
 
-// processMessages has the turns of messages. In those of the responses, they would wait for downloads.
-var processMessages = Bodies{measureBudget: func() int { return int(process.memory.Load() / parsingDivisor) }}
+// processMessages has the turns of messages. In those of the responses, they would wait for downloads. Beyond their part,
+// they may take half of what the buffers leave free, so that a feed waits for slow ones only while memory is short.
+var processMessages = Bodies{measureBudget: func() int {
+	return int(max(process.memory.Load()/parsingDivisor, (process.buffers.Size()-process.buffers.Used())/2))
+}}
 
 // AwaitParsing waits until a message of the given size may be parsed, or until ctx ends. The caller must call end before
 // it waits for anything, and by then have dropped what it has parsed. end may be called repeatedly.

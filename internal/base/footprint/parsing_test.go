@@ -1,6 +1,7 @@
 package footprint
 
 import (
+	"runtime/debug"
 	"slices"
 	"sync"
 	"testing"
@@ -35,5 +36,29 @@ func TestLargeMessagesTakeTurns(t *testing.T) {
 				t.Errorf("%s: want turns after %v, got %v", name, c.want, got)
 			}
 		})
+	}
+}
+
+// Slow expressions keep their turns for long. While memory is free, a healthy feed must not queue behind them.
+func TestMessagesWaitOnlyWhileMemoryIsShort(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(200 * mib))
+	buffers := ProcessBudget()
+	for name, c := range map[string]struct {
+		used int64
+		want time.Duration
+	}{"empty buffers": {0, 0}, "full buffers": {200 * mib, maxPatience}} {
+		buffers.RecordUse(0, c.used)
+		synctest.Test(t, func(t *testing.T) {
+			for range 40 {
+				go AwaitParsing(t.Context(), 10<<10)
+			}
+			synctest.Wait()
+			began := time.Now()
+			if AwaitParsing(t.Context(), 10<<10)(); time.Since(began) != c.want {
+				t.Errorf("%s: want a turn after %s, got %s", name, c.want, time.Since(began))
+			}
+			time.Sleep(2 * maxPatience) // the other turns expire
+		})
+		buffers.RecordUse(c.used, 0)
 	}
 }
