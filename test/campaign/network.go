@@ -125,6 +125,8 @@ func (n *network) addMachine(i int) error {
 	err = runCommands("ip",
 		fmt.Sprintf("link add %s type veth peer name eth0 netns %d", end, holder.Process.Pid),
 		fmt.Sprintf("address add 10.210.%d.1/24 dev %s", i, end),
+		// A link-local IPv6 address would appear a second or two later, and make Chromium abort its requests.
+		fmt.Sprintf("link set %s addrgenmode none", end),
 		fmt.Sprintf("link set %s up", end))
 	if err != nil {
 		return err

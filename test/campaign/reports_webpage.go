@@ -46,6 +46,10 @@ func (c *campaign) openWebPage() {
 	url := c.serveHTTP("127.0.0.1", c.webPage)
 	c.webPage.tab = browser.Start(c.t, func(any) {}, chromedp.ModifyCmdFunc(lowerPriority))
 	c.must(chromedp.Do(c.webPage.tab, chromedp.EmulateViewport(1400, 900), chromedp.Navigate(url)))
+	isLive, err := browser.Evaluate[bool](c.webPage.tab, `document.documentElement.classList.contains('live')`)
+	if c.must(err); !isLive {
+		c.t.Fatal("the browser has not loaded the page's scripts")
+	}
 }
 
 // lowerPriority makes the browser yield to the nodes, which are fenced if they get too little CPU time.
