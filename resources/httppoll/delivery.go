@@ -43,12 +43,20 @@ type delivery struct {
 	refresh        []uint64        // keys to add to the window without delivering them
 	unflushed      int             // messages and gaps queued since the last delivery
 	unflushedBytes int             // of their data
-	added          int             // items queued in all
-	sharedIDs      int             // listed items whose id is remembered as shared
-	listed         int             // listed items that are or will be in the window
-	anchored       bool            // a known item was listed, or none is expected
+	tally
+
 	// watermark is that of a stream. It is nil for a poll, which can't know since when the server has had an item.
 	watermark *pipeline.Watermark
+	endGap    func() // of a stream: queues its open gap
+}
+
+// tally is what the pages of a list add up to. It outlasts a failed request.
+type tally struct {
+	added     int  // items queued
+	sharedIDs int  // listed items whose id is remembered as shared
+	listed    int  // listed items that are or will be in the window
+	anchored  bool // a known item was listed, or none is expected
+	seen      listing
 	partial   error // why a poll was only partly successful
 }
 
@@ -112,8 +120,13 @@ func (d *delivery) queueMessage(p *page, data any, i pipeline.Item, key uint64) 
 	isPoll := d.watermark == nil
 	if !isPoll {
 		i.Since = d.watermark.FindGapStart()
-	} else if wanted || err != nil { // an item that the filter excludes may be listed forever
+	}
+	switch {
+	case !wanted && err == nil: // an item that the filter excludes may be listed forever
+	case isPoll:
 		d.feed.CountMessage()
+	default:
+		d.endGap()
 	}
 	if err != nil {
 		d.dropMessage(i, key, err)

@@ -17,7 +17,7 @@
 //     run reports them as lost (leftovers.go).
 //   - An item that the filter rejects is delivered later if the filter then accepts it.
 //   - The cursor advances only after the last page, which may take several polls. A failure before that leaves it
-//     unchanged.
+//     unchanged, and the next poll continues where that one has failed.
 //   - The stored state follows the resource to its next holder, so a 304 stays a 304.
 //   - No request is sent once the context's Err is not nil, and a resource never has two requests in flight.
 //   - A page takes a few times its size in memory, because the items of a large one are parsed one after another
@@ -122,6 +122,8 @@ type poller struct {
 	store    *store
 	memory   footprint.Reservation // for the current page
 	lastBody hashedBody            // see isRepeat
+
+	interrupted *bookmark // where the next poll continues after a failed request, or nil
 
 	hasLoggedGuess bool
 	nameWarning    error // see warnOfUnnamedEvent

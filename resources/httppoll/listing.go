@@ -53,12 +53,12 @@ func (r *round) compareListing(ids []string) {
 	for _, id := range ids {
 		key := hashKey(id)
 		_, isKnown := r.out.known[key]
-		r.seen.add(key, isKnown, r.record.Listing)
+		r.out.seen.add(key, isKnown, r.record.Listing)
 	}
 	switch store := r.out.store; {
 	case r.spec.Pagination.Type == paging.None:
 		r.reportMovedList()
-	case len(ids) > 0 && !r.seen.Overlaps && store.record.Listing.Overlaps && !store.record.Listing.Interrupted:
+	case len(ids) > 0 && !r.out.seen.Overlaps && store.record.Listing.Overlaps && !store.record.Listing.Interrupted:
 		store.record.Listing.Interrupted, store.unsaved = true, true
 	}
 }
@@ -66,7 +66,7 @@ func (r *round) compareListing(ids []string) {
 // reportMovedList queues a gap if the list has moved past the last poll's. The missing items came after that poll
 // began.
 func (r *round) reportMovedList() {
-	if previous, now := r.record.Listing, r.seen; previous.Overlaps && !now.Overlaps && now.Count >= max(previous.Count, minListing) {
+	if previous, now := r.record.Listing, r.out.seen; previous.Overlaps && !now.Overlaps && now.Count >= max(previous.Count, minListing) {
 		r.out.feed.EndGap(resources.Gap{From: r.since, Reason: fmt.Sprintf(
 			"all %d listed items are new, so earlier ones may never have been listed; poll more often, or read more pages", now.Count)})
 	}
@@ -75,7 +75,7 @@ func (r *round) reportMovedList() {
 // recordListing makes the listing of this poll the last one. It stores the first sign that the list overlaps without
 // waiting for the sink, or the next holder after a crash would report no gap for a list that has moved on.
 func (r *round) recordListing() error {
-	previous, now, store := r.record.Listing, r.seen, r.out.store
+	previous, now, store := r.record.Listing, r.out.seen, r.out.store
 	if now.Count == 0 {
 		now = previous
 		now.Overlaps = r.unchanged && previous.Count > 0

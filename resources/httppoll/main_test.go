@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
@@ -42,6 +43,8 @@ type rig struct {
 	store *lease.Store
 	keys  map[*poller]cluster.Key
 
+	budgets *resources.Budgets
+
 	mu      sync.Mutex
 	out     bytes.Buffer
 	dropped map[string]int
@@ -59,8 +62,9 @@ func newRig(t testing.TB) *rig {
 	}}
 	clients := post.NewClients(&resources.Guard{AllowLoopback: true})
 	t.Cleanup(clients.Close)
+	r.budgets = resources.NewBudgets(func() int { return 1 }, meter)
 	r.Runner = New(Options{
-		Pulls: pull.NewSet(pull.Options{Clients: clients, Budgets: resources.NewBudgets(func() int { return 1 }, meter), Agent: "drm/test"}), Book: book, Meter: meter,
+		Pulls: pull.NewSet(pull.Options{Clients: clients, Budgets: r.budgets, Agent: "drm/test"}), Book: book, Meter: meter,
 		Sinks: sink.NewSet(sink.Options{Stdout: r, Clients: clients, Meter: meter}),
 	})
 	return r
@@ -138,6 +142,11 @@ func (r *rig) startPoller(id, spec string) *poller {
 
 // pollOnce performs one poll.
 func pollOnce(h *poller) error { return h.loop.Poll(h.poll) }
+
+// endCooldown ends the wait after a 429.
+func (r *rig) endCooldown(h *poller) {
+	limit.FindCooldowns(r.budgets).End(resources.HostOf(h.spec.URL), h.feed.Tokens.Secrets.HashCredentials())
+}
 
 // expectState checks the state of a resource and that its error contains wantText.
 func (r *rig) expectState(id, state, wantText string) {

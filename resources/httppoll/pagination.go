@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/stream"
@@ -23,10 +24,13 @@ type progress struct {
 	bookmark  *bookmark
 }
 
-// bookmark is the last page that was read. The next poll reads it again, because items may have moved up meanwhile.
+// bookmark is the page at which the next poll continues. If that page was read already, it shows whether items have moved
+// up meanwhile.
 type bookmark struct {
 	pager       paging.Pager
-	fingerprint string
+	fingerprint string // empty if the page was not read
+	failedAt    int    // the number of the page whose request has failed, or 0
+	tally       tally  // before the page, if a request has failed
 }
 
 // fingerprint identifies a page by its first item, or by its body unless emit is "items".
@@ -44,25 +48,32 @@ func (r *round) readPages() error {
 		return err
 	}
 	r.record.setRequest(r.spec, w.URL().String())
-	mark, read := r.record.bookmark, r.record.PagesRead
-	if mark != nil {
-		*w = mark.pager
-		read = max(read, w.Number)
+	from, read := cmp.Or(r.poller.interrupted, r.record.bookmark), r.record.PagesRead
+	r.out.anchored = read == 0 || r.spec.Emit != emitItems
+	if r.poller.interrupted = nil; from != nil {
+		*w, read = from.pager, max(read, from.pager.Number)
+	}
+	if from != nil && from.failedAt > 0 {
+		r.out.tally, r.record.At = from.tally, w.StartedAt().UTC().Truncate(time.Second)
 	}
 	r.lastPage = r.spec.Pagination.MaxPages
 	if !r.spec.Cursor.Extract.Empty() {
 		r.lastPage += read
 	}
-	r.out.anchored = r.record.PagesRead == 0 || r.spec.Emit != emitItems
-	for ; ; mark = nil {
+	var last *bookmark
+	for first := w.Number; ; {
 		p, err := r.fetchPage(w)
-		if mark != nil {
-			err = r.checkBookmark(mark, p, err)
+		if p != nil && last == nil && from != nil && from.fingerprint != "" {
+			err = r.checkShift(from, p)
+		}
+		if failure, ok := errors.AsType[*pull.Trouble](err); ok {
+			r.interruptPass(failure, from, r.chooseBookmark(from, last, w, w.Number-first))
 		}
 		if err != nil || p == nil {
 			return err
 		}
-		if more, err := r.processPage(p, w); err != nil || !more {
+		last = &bookmark{pager: w.SavePosition(), fingerprint: p.fingerprint(), tally: r.out.tally}
+		if more, err := r.processPage(p, w, last); err != nil || !more {
 			return err
 		}
 	}
@@ -125,31 +136,50 @@ func (r *round) request(w *paging.Pager) (*pull.Answer, error) {
 	return a, p.store.dropDisowned()
 }
 
-// checkBookmark checks the result of fetching a bookmarked page. It drops the bookmark if its token may have expired,
-// or if the list has shifted so far that the page has no known item.
-func (r *round) checkBookmark(mark *bookmark, p *page, err error) error {
-	if p != nil {
-		p.repeated = p.fingerprint() == mark.fingerprint
-		if p.repeated || r.spec.Emit != emitItems || slices.ContainsFunc(p.ids, r.out.isKnown) {
-			return nil
-		}
-		err = &pull.Trouble{State: pull.StatePartial, Asked: r.requestedDelay, Err: fmt.Errorf("the items of page %d have changed", p.Page)}
+// checkShift returns an error if the list has shifted so far that the page of a bookmark has no known item.
+func (r *round) checkShift(from *bookmark, p *page) error {
+	p.repeated = p.fingerprint() == from.fingerprint
+	if p.repeated || r.spec.Emit != emitItems || slices.ContainsFunc(p.ids, r.out.isKnown) {
+		return nil
 	}
-	if failure, ok := errors.AsType[*pull.Trouble](err); ok && failure.State != pull.StateThrottled {
+	return &pull.Trouble{State: pull.StatePartial, Asked: r.requestedDelay, Err: fmt.Errorf("the items of page %d have changed", p.Page)}
+}
+
+// chooseBookmark returns where to continue after the current page of w has failed. This poll has begun at from, and has
+// read count pages, up to last. That page is read again if a shift of the list would lose items for good: while they are
+// skipped, and with a cursor unless the server's quota may be a single page.
+func (r *round) chooseBookmark(from, last *bookmark, w *paging.Pager, count int) bookmark {
+	mark := bookmark{pager: *w, failedAt: w.Number, tally: r.out.tally}
+	switch {
+	case count == 0 && from != nil:
+		mark.fingerprint, mark.failedAt = from.fingerprint, max(w.Number, from.failedAt)
+	case count > 0 && r.record.Skipping, count > 1 && !r.spec.Cursor.Extract.Empty():
+		mark.pager, mark.fingerprint, mark.tally = last.pager, last.fingerprint, last.tally
+	}
+	return mark
+}
+
+// interruptPass makes the next poll continue at mark. If this poll has continued in vain, and not because of a rate
+// limit, the next one begins at the first page instead, because links and tokens expire.
+func (r *round) interruptPass(failure *pull.Trouble, from *bookmark, mark bookmark) {
+	isInvalid := errors.Is(failure, errCursorInvalid)
+	failure.Progressed = from != nil && mark.failedAt > max(from.failedAt, from.pager.Number)
+	switch {
+	case from != nil && !failure.Progressed && (failure.State != pull.StateThrottled || isInvalid):
 		r.out.store.record.bookmark = nil
 		// Not wrapped: an invalid page token is no reason to reset the cursor.
 		failure.Err = errors.New(failure.Error() + "; the next poll begins at the first page")
+	case mark.failedAt > 1 && !isInvalid:
+		r.poller.interrupted = &mark
 	}
-	return err
 }
 
 // processPage queues the content of a page and advances w. It reports whether the poll continues. The content is
-// delivered and recorded before another page is requested or an error is returned.
-func (r *round) processPage(p *page, w *paging.Pager) (more bool, err error) {
+// delivered and recorded before another page is requested or an error is returned. mark is the bookmark of p.
+func (r *round) processPage(p *page, w *paging.Pager, mark *bookmark) (more bool, err error) {
 	if err := r.queueContent(p); err != nil {
 		return false, err
 	}
-	mark := &bookmark{pager: w.SavePosition(), fingerprint: p.fingerprint()}
 	more, err = r.spec.advancePager(w, p)
 	hasCursor, atLimit := !r.spec.Cursor.Extract.Empty(), more && p.Page >= r.lastPage
 	if r.record.Skipping || r.record.PagesRead > 0 || atLimit || w.StopReason != nil {

@@ -208,7 +208,7 @@ func TestCursor(t *testing.T) {
 	}{
 		{status(502), "/l?since=5", "", false},
 		{only(`{"l": [6], "at": 6, "n": "x"}`, 502), "/l?since=5 /l?since=5&p=x", "6", false},
-		{only(`{"l": [6], "at": 6, "n": "x"}`, 304), "/l?since=5 /l?since=5&p=x", "", false},
+		{only(`{"l": [6], "at": 6, "n": "x"}`, 304), "/l?since=5&p=x", "", false},
 		{respondWith(`{"l": [6], "at": {}}`), "/l?since=5", "", false},
 		{nil, "/l?since=5 /l?since=5&p=x /l?since=5&p=y", "7", true},
 		{nil, "/l?since=7", "", true},
@@ -338,6 +338,7 @@ type pagedList struct {
 	deleted, last int
 	generation    int // tokens of other generations have expired
 	failingPage   int
+	quota         int // if positive, one more than the requests that are still served
 }
 
 func (l *pagedList) set(field *int, value int) {
@@ -357,7 +358,11 @@ func (l *pagedList) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusGone)
 		return
 	}
-	if number == l.failingPage {
+	if l.quota == 1 {
+		w.WriteHeader(http.StatusTooManyRequests)
+		return
+	}
+	if l.quota = max(0, l.quota-1); number == l.failingPage {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
@@ -461,6 +466,73 @@ func TestPagesBeyondTheLimit(t *testing.T) {
 			expectNumbers(t, id, got, 1, list.last)
 			rig.expectState(id, pull.StateReady, "")
 		}
+	}
+}
+
+// pollWithQuota polls once, while the list serves the given number of requests.
+func (r *rig) pollWithQuota(h *poller, list *pagedList, quota int) []string {
+	r.t.Helper()
+	list.set(&list.quota, quota+1)
+	r.endCooldown(h)
+	return r.pollData(h)
+}
+
+// A poll continues where a rate limit has stopped the last one, whatever happens between them.
+func TestRateLimitBetweenPages(t *testing.T) {
+	rig := newRig(t)
+	for i := range 2 * len(paginations) {
+		for _, event := range []string{"none", "single-pages", "no-cursor", "expiry", "one-deleted", "five-deleted"} {
+			list := &pagedList{newestFirst: i%2 == 0, last: 20}
+			if list.newestFirst && strings.HasSuffix(event, "deleted") {
+				continue
+			}
+			s, id := serve(t, list.ServeHTTP), fmt.Sprint(event, i)
+			fields := strings.Replace(list.fields(paginations[i/2]), `"max_pages": 3,`, "", 1)
+			quota := 3
+			switch event {
+			case "single-pages":
+				quota = 1
+			case "no-cursor":
+				fields = `, "emit": "items", "items": "data.list", "id": "data", "dedupe": {"max": 1}, "pagination": {` + paginations[i/2] + `}`
+			}
+			h := rig.startPoller(id, s.spec(t, fields))
+			got := rig.pollWithQuota(h, list, quota)
+			rig.expectState(id, pull.StateThrottled, "429")
+			switch event {
+			case "expiry":
+				list.set(&list.generation, 1)
+			case "one-deleted":
+				list.set(&list.deleted, 1)
+			case "five-deleted":
+				list.set(&list.deleted, 5)
+			}
+			for polls := 1; rig.state(id).State != pull.StateReady && polls < 12; polls++ {
+				got = append(got, rig.pollWithQuota(h, list, quota)...)
+				if c := rig.state(id); event == "none" && c.Attempts > 1 {
+					t.Errorf("%s: poll %d has got further, but counts %d failures", id, polls, c.Attempts)
+				}
+			}
+			rig.expectState(id, pull.StateReady, "")
+			if event == "no-cursor" && (h.store.record.Listing.Count != 20 || h.store.record.Length < 20) {
+				t.Errorf("%s: recorded %+v and room for %d items, want all 20", id, h.store.record.Listing, h.store.record.Length)
+			}
+			expectNumbers(t, id, append(got, rig.pollWithQuota(h, list, 100)...), 1, 20)
+		}
+	}
+}
+
+// A page that always fails doesn't hide the news on the first page.
+func TestFailingPageLeadsBackToTheFirst(t *testing.T) {
+	rig := newRig(t)
+	list := &pagedList{newestFirst: true, last: 8, failingPage: 3}
+	h := rig.startPoller("a", serve(t, list.ServeHTTP).spec(t, list.fields(paginations[0])))
+	rig.expectPoll(h, "8 7 6 5")
+	rig.expectPoll(h, "")
+	rig.expectState("a", resources.StateBackingOff, "the next poll begins at the first page")
+	list.set(&list.last, 9)
+	rig.expectPoll(h, "9")
+	if got := rig.state("a").Attempts; got != 3 {
+		t.Errorf("got %d failures in a row, want 3", got)
 	}
 }
 

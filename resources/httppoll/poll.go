@@ -22,7 +22,6 @@ type round struct {
 	since          time.Time     // when the last successful poll started, or zero
 	lastPage       int           // the number of the last page that this poll may request
 	unchanged      bool          // the response was a 304
-	seen           listing       // of this poll
 	requestedDelay time.Duration // see pull.Answer.Asked
 }
 
@@ -79,7 +78,7 @@ func (r *round) finish() error {
 	}
 	r.out.recordLength()
 	if r.requestedDelay >= pull.Long {
-		r.record.Until = r.record.At.Add(r.requestedDelay)
+		r.record.Until = r.out.startedAt.UTC().Truncate(time.Second).Add(r.requestedDelay)
 	}
 	if err := r.out.deliverAndRecord(*r.record); err != nil || r.out.known == nil {
 		return err
