@@ -133,7 +133,7 @@ func (r *round) request(w *paging.Pager) (*pull.Answer, error) {
 	}
 	r.record.Stream, p.stream.Gap = streamRecord{}, nil
 	p.feed.SetReplays(true) // the next run finds out; see leftovers.go
-	return a, p.store.dropDisowned()
+	return a, p.store.reportDiscarded()
 }
 
 // checkShift returns an error if the list has shifted so far that the page of a bookmark has no known item.

@@ -5,6 +5,7 @@ package httppoll
 import (
 	"compress/gzip"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -237,6 +238,36 @@ func TestCursor(t *testing.T) {
 	}
 	if asked := s.queries(); asked[0] != "/l?since=0" {
 		t.Errorf("with another beginning it asked for %s", asked[0])
+	}
+}
+
+// An edit that discards the cursor reports a gap once the server answers, on whichever node that is.
+func TestEditedCursor(t *testing.T) {
+	rig := newRig(t)
+	for id, c := range map[string]struct{ cursor, asked, want string }{
+		"extract":   {`"param": "since", "extract": "last(data)"`, "/l", "gap 9"},
+		"param":     {`"param": "after", "extract": "last(items)"`, "/l", "gap 9"},
+		"carried":   {`"param": "since", "extract": "last(data)", "initial": "2"`, "/l?since=2", "9"},
+		"unchanged": {`"param": "since", "extract": "last(items)", "invalid_when": "status == 410"`, "/l?since=2", "9"},
+	} {
+		s := serve(t, respondWith("[1, 2]"))
+		const fields = `, "emit": "items", "id": "data", "cursor": {%s}`
+		rig.expectPoll(rig.startPoller(id, s.spec(t, fmt.Sprintf(fields, `"param": "since", "extract": "last(items)"`))), "1 2")
+		edited := s.spec(t, fmt.Sprintf(fields, c.cursor)+`, "headers": {"X-Api-Key": "k"}`)
+		s.setHandler(status(http.StatusBadGateway))
+		h := rig.startPoller(id, edited)
+		rig.expectPoll(h, "")
+		h.close()
+		s.queries()
+		s.setHandler(respondWith("[9]"))
+		h = rig.startPoller(id, edited)
+		if err := errors.Join(pollOnce(h), pollOnce(h), pollOnce(rig.startPoller(id, edited))); err != nil {
+			t.Fatal(err)
+		}
+		got := strings.ReplaceAll(strings.Join(shortenGaps(rig.takeOutput()), " "), "9=9", "9")
+		if asked := s.queries()[0]; got != c.want || asked != c.asked {
+			t.Errorf("%s: got %q from %s, want %q from %s", id, got, asked, c.want, c.asked)
+		}
 	}
 }
 

@@ -38,7 +38,8 @@ type store struct {
 	writtenAt time.Time
 
 	window    *dedupeWindow
-	disowned  *dedupeWindow   // of another account, until dropDisowned
+	disowned  *dedupeWindow   // of another account, until reportDiscarded
+	discarded string          // why load has given up the position, until reportDiscarded
 	unsettled []queuedItem    // added to window once they are settled
 	failed    map[uint64]bool // keys of the items whose failed expression this run has reported
 	backlog   backlog
@@ -84,6 +85,7 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 	case disowned:
 		empty.Changes = s.record.Changes // it is part of message ids
 		s.disowned, s.window, s.record = s.window, newDedupeWindow(s.spec.Dedupe), empty
+		s.discarded = pipeline.OtherAccount
 	case s.record.Account != stamp:
 		s.record.Account, s.unsaved = stamp, true
 	}
@@ -97,27 +99,31 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 		s.record.Spec, s.record.Last, s.record.Validators = rev, pull.Last{}, pull.Validators{}
 	}
 	if origin := s.spec.cursorOrigin(); s.record.Origin != origin {
+		if s.record.Cursor != "" && s.record.Cursor != s.spec.Cursor.Initial {
+			s.discarded, s.unsaved = "cursor.param, cursor.extract or cursor.initial was edited, so the cursor was discarded", false
+		}
 		s.record.Cursor, s.record.Origin = s.spec.Cursor.Initial, origin
 	}
 	return nil
 }
 
-// dropDisowned deletes the dedupe window of another account, if load has found one, and queues the gap for it. It is
-// called when the server has answered, so that the gap covers everything before this account's first position, and a
+// reportDiscarded queues the gap for a position that load has given up, and deletes the dedupe window of another
+// account. It is called when the server has answered, so that the gap covers everything before the new position, and a
 // spec that never works destroys nothing.
-func (s *store) dropDisowned() error {
-	if s.disowned == nil {
-		return nil
+func (s *store) reportDiscarded() error {
+	if s.disowned != nil {
+		var deletions []state.Change
+		for _, segment := range s.disowned.segments {
+			deletions = append(deletions, state.Change{Name: segment.key(), Delete: true})
+		}
+		if err := s.writeChanges(s.held, deletions); err != nil {
+			return err
+		}
 	}
-	var deletions []state.Change
-	for _, segment := range s.disowned.segments {
-		deletions = append(deletions, state.Change{Name: segment.key(), Delete: true})
+	if s.discarded != "" {
+		s.feed.EndGap(resources.Gap{Reason: s.discarded})
+		s.disowned, s.discarded, s.recordAt = nil, "", s.feed.Position()
 	}
-	if err := s.writeChanges(s.held, deletions); err != nil {
-		return err
-	}
-	s.feed.EndGap(resources.Gap{Reason: pipeline.OtherAccount})
-	s.disowned = nil
 	return nil
 }
 

@@ -135,10 +135,10 @@ func (c *connection) deliverEvents(events []pull.Event) error {
 func (c *connection) open() error {
 	record, store := &c.out.record, c.out.store
 	c.gap, c.stream.Gap = c.stream.Gap, nil
-	if store.disowned != nil {
-		c.gap = nil // dropDisowned reports one
+	if store.discarded != "" {
+		c.gap = nil // reportDiscarded reports one
 	}
-	if err := store.dropDisowned(); err != nil {
+	if err := store.reportDiscarded(); err != nil {
 		return err
 	}
 	store.leftovers.reportLost(c.out.feed)

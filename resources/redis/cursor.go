@@ -39,7 +39,7 @@ const unknownCount = -1
 type cursor struct {
 	key         string
 	account     control.Stamp
-	disowned    bool // the stored cursor was of another account
+	discarded   string // why the stored cursor is not used
 	runState    *state.Page
 	out         *pipeline.Feed
 	at          entryID
@@ -73,9 +73,15 @@ func (c *cursor) load(ctx context.Context, book *state.Book, resource cluster.Ke
 		if err := json.Unmarshal(r.Value, &k); err != nil {
 			return fmt.Errorf("read cursor: %w", err)
 		}
-		c.disowned, err = c.account.Disowns(ctx, book, resource, k.Account)
-		if err != nil || c.disowned || k.Key != c.key {
+		switch disowned, err := c.account.Disowns(ctx, book, resource, k.Account); {
+		case err != nil:
 			return err
+		case disowned:
+			c.discarded = pipeline.OtherAccount
+			return nil
+		case k.Key != c.key:
+			c.discarded = "stream.key was edited, so the position was discarded"
+			return nil
 		}
 		c.at, err = parseEntryID(k.ID)
 		c.initialized, c.added = err == nil, k.Passed

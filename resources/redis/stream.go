@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -75,8 +74,8 @@ func (f *feed) initCursor(writeCtx context.Context, c *cursor, conn *ownConn) er
 	if err != nil {
 		return fmt.Errorf("find the end of the stream: %w", err)
 	}
-	if c.disowned {
-		f.out.QueueGap(resources.Gap{To: time.Now(), Reason: pipeline.OtherAccount})
+	if c.discarded != "" {
+		f.out.QueueGap(resources.Gap{To: time.Now(), Reason: c.discarded})
 		if err := f.out.Flush(); err != nil {
 			return err
 		}

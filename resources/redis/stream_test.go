@@ -289,6 +289,17 @@ func TestRecreatedStreamReportsAGap(t *testing.T) {
 	h.expectEntry("9-0", "c")
 }
 
+func TestEditedStreamKeyReportsAGap(t *testing.T) {
+	t.Parallel()
+	w := newStreamFixture(t)
+	w.add("1-0", "a")
+	h := w.runStream(`, "start": "0"`)
+	h.expectEntry("1-0", "a")
+	h.stop()
+	h = w.node.hold("tail", `{"url": "`+w.URL()+`", "mode": "stream", "stream": {"key": "other"}}`, w.newClaim("tail"))
+	h.expectGap("stream.key was edited")
+}
+
 // A blocked read never sees an entry that is trimmed in the transaction that added it. The loss is reported immediately
 // afterwards.
 func TestEntryTrimmedOnArrival(t *testing.T) {
