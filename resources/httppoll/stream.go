@@ -143,7 +143,7 @@ func (c *connection) open() error {
 	}
 	store.leftovers.reportLost(c.out.feed)
 	record.Stream.Request, record.Stream.Framing, record.progress = c.spec.hashRequest(), c.stream.Framing, progress{}
-	c.out.watermark = &c.stream.Watermark
+	c.out.watermark, c.out.endGap = &c.stream.Watermark, c.endGap
 	c.out.feed.ShowProblem(c.spec.checkStreamFields())
 	c.identifier, c.awaited = stream.NewIdentifier(&record.Stream.IDs, c.stream.LastID, !c.spec.Cursor.InvalidWhen.Empty())
 	hasCursor := record.Cursor != c.spec.Cursor.Initial
@@ -195,6 +195,7 @@ func (c *connection) queueEvent(e pull.Event) error {
 	feed.Observe("event", e.ID, e.Data)
 	feed.CountMessage()
 	feed.RecordMessage(c.stream.Watermark.ReadAt, e.ID, e.Data)
+	wasTrailing, position := c.out.record.Stream.IDs.Trailing, feed.Position()
 	id := c.identifyEvent(e)
 	a := &pull.Answer{URL: c.pager.URL(), Status: http.StatusOK, Body: e.Data}
 	if c.spec.Control.MatchBody(relink.Answer{Event: e.Name}, e.Data) {
@@ -219,7 +220,6 @@ func (c *connection) queueEvent(e pull.Event) error {
 		feed.Drop(resources.DropExpression, err, c.stream.Watermark.FindGapStart())
 		c.extractCursor(p)
 	case p.ids != nil:
-		c.endGap()
 		ids := c.out.resolveIDs(p)
 		endTurn()
 		c.updateReplays()
@@ -235,6 +235,9 @@ func (c *connection) queueEvent(e pull.Event) error {
 			c.updateReplays()
 			_, _ = feed.Queue(&batch) // it fails only after the run has ended, which Flush reports
 		}
+	}
+	if feed.Position() == position && !wasTrailing { // a greeting or a farewell needn't come again
+		c.out.record.Stream.IDs.Trailing = false
 	}
 	return nil
 }

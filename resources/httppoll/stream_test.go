@@ -132,6 +132,18 @@ func TestStreamConnections(t *testing.T) {
 			first:  "event: put\ndata: [\"a\"]\n\nevent: mark\ndata: [2]\n\n", second: "event: cancel\ndata: null\n\n",
 			want: generated + `="a"`, resume: "since=mark", wantText: "overloaded",
 		},
+		"farewell": {
+			fields: `, "filter": "event == ''"`, first: "id: 1\ndata: 1\n\nevent: bye\ndata: 0\n\n", second: "event: hi\ndata: 0\n\nid: 2\ndata: 2\n\n",
+			want: "1=1 2=2", resume: "1",
+		},
+		"farewell-among-items": {
+			fields: `, "emit": "items", "id": "data", "filter": "event == ''"`, first: "id: 1\ndata: 1\n\nevent: bye\ndata: 0\n\n",
+			second: "event: hi\ndata: 0\n\nid: 2\ndata: 2\n\n", want: "1=1 2=2", resume: "1",
+		},
+		"farewell-after-no-id": {
+			fields: `, "filter": "event == ''"`, first: "id: 1\ndata: 1\n\ndata: 8\n\nevent: bye\ndata: 0\n\n", second: "id: 2\ndata: 2\n\n",
+			want: "1=1 " + generated + "=8 " + gap + " 2=2", resume: "1",
+		},
 		"only-id": {first: "id: 1\ndata: 1\n\nid: 5\n\n", want: "1=1", resume: "5"},
 		"device": {
 			fields: `, "transform": "event + id"`, first: "id: oven\nevent: a\ndata\n\nid: oven\nevent: b\ndata\n\n",

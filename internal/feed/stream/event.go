@@ -130,7 +130,7 @@ type IDs struct {
 	Highest  string            `json:"highest,omitempty"`  // by compareIDs
 	Recent   [recentIDs]uint32 `json:"recent,omitzero"`    // hashes of the last events that raised Highest
 	Repeats  bool              `json:"repeats,omitempty"`  // one connection had an id twice, so ids are not positions
-	Trailing bool              `json:"trailing,omitempty"` // the last event had no id of its own
+	Trailing bool              `json:"trailing,omitempty"` // since the last id, an event without one has had a message
 }
 
 // UsableID returns id if it can be stored and sent as Last-Event-ID, and otherwise "".
