@@ -22,7 +22,8 @@ func (s *session) openGap(cause *failure) {
 	if cause.State == resources.StateSilent { // pongs may have gone on without data
 		from, caughtUpAt = times.Earlier(from, s.heardAt), times.Earlier(caughtUpAt, s.heardAt)
 	}
-	s.resume.markDisconnected(caughtUpAt)
+	uptime := time.Since(s.openedAt)
+	s.resume.markDisconnected(caughtUpAt, uptime, s.gap == nil || uptime >= time.Duration(s.spec.Reconnect.StableAfter))
 	if s.gap == nil { // otherwise this connection has never worked
 		s.gap, s.gapIsCertain = &resources.Gap{From: from, Reason: cause.Error()}, false
 	}

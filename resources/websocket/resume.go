@@ -49,7 +49,7 @@ type resumeState struct {
 
 	mu           sync.Mutex
 	latest       snapshot
-	aliveAt      time.Time                      // when the last connection ended
+	aliveAt      time.Time                      // from when the values age; see markDisconnected
 	traits       map[string]trait               // of the captured values, by name; see evidence.go
 	settled      uint64                         // see pipeline.Feed.Settled
 	gapAt        uint64                         // the position of the last gap between two connections
@@ -335,12 +335,17 @@ func (rs *resumeState) resetLocked() {
 	rs.scheduleWrite(rs.latest)
 }
 
-// markDisconnected records that the connection was open until now. caughtUpAt is as in record.
-func (rs *resumeState) markDisconnected(caughtUpAt time.Time) {
+// markDisconnected records the end of a connection. One that is not known to have worked may have been a refusal, so the
+// values are as old as they were before it. caughtUpAt is as in record.
+func (rs *resumeState) markDisconnected(caughtUpAt time.Time, uptime time.Duration, hasWorked bool) {
 	if rs == nil {
 		return
 	}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	rs.aliveAt, rs.latest.caughtUpAt = time.Now(), times.Later(rs.latest.caughtUpAt, caughtUpAt)
+	aliveAt := time.Now()
+	if !hasWorked {
+		aliveAt = times.Earlier(aliveAt, times.Later(rs.latest.at, rs.aliveAt).Add(uptime))
+	}
+	rs.aliveAt, rs.latest.caughtUpAt = aliveAt, times.Later(rs.latest.caughtUpAt, caughtUpAt)
 }

@@ -354,6 +354,23 @@ func TestMaxAge(t *testing.T) {
 	}
 }
 
+// A server that closes each resume, with no code that the spec lists, doesn't keep the session young.
+func TestRefusedSessionExpires(t *testing.T) {
+	t.Parallel()
+	s := newStateFixture(t)
+	began := make(chan struct{}, 100)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		if fmt.Sprint(readJSON(t, conn)) == "map[op:identify]" {
+			writeTexts(conn, `{"session":"s1"}`)
+			began <- struct{}{}
+		}
+	})
+	launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "subscribe": [{"op": "identify"}],
+		"reconnect": {"initial": "100ms", "max": "100ms"}, "resume": {"capture": {"session": "data.session"}, "max_age": "1s", "send": {"op": "resume"}}`})
+	receive(t, began, "no session")
+	receive(t, began, "no second session")
+}
+
 // After a crash, another node resumes a session that was idle for longer than max_age, because the connection was up
 // until the crash.
 func TestQuietSessionOutlivesItsHolder(t *testing.T) {
