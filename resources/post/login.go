@@ -1,6 +1,7 @@
 package post
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -28,6 +29,7 @@ import (
 type login struct {
 	Type    string                                      `json:"type"`
 	URL     string                                      `json:"url" holes:"filled"`
+	Method  string                                      `json:"method" oneof:"GET POST PUT"`
 	Secrets resources.Secrets                           `json:"secrets"`
 	Headers placeholder.Headers[loginEnv]               `json:"headers"`
 	Body    resources.Template[loginEnv]                `json:"body"`   // JSON, or a form
@@ -52,7 +54,7 @@ type loginResponseEnv struct {
 }
 
 func defaultLogin() *login {
-	return &login{Header: "Authorization", Prefix: "Bearer ", Life: cluster.Duration(time.Hour)}
+	return &login{Method: http.MethodPost, Header: "Authorization", Prefix: "Bearer ", Life: cluster.Duration(time.Hour)}
 }
 
 // check compiles the URL, and validates the login settings.
@@ -70,6 +72,7 @@ func (l *login) check(n *resources.Network) error {
 		resources.Within("auth", l.Headers.ListFixed().Check()),
 		l.Headers.Check("auth.headers", l.Secrets),
 		placeholder.Check("auth.body", l.Body, l.Secrets),
+		resources.WrongIf(l.Method == http.MethodGet && len(l.Body) > 0, "auth.body", `is set, but method "GET" has no body`),
 		resources.WrongIf(l.Token.Empty(), "auth.token", `is missing; set an expression that extracts it from the response, such as "data.access_token", or "cookies" with the header Cookie`),
 		checkTokenHeader(l.Header),
 		placeholder.CheckToken("auth.url", l.urlTemplate, false),
@@ -110,7 +113,7 @@ func replaceRefreshToken(text, current string) (found, replaced string) {
 // the request has it in place of that token. Without a Content-Type in the spec, the body is JSON or else a form.
 func (l *login) buildRequest(p *Poster, current string) (r *request, configured string, err error) {
 	filler := placeholder.Filler[loginEnv]{Values: loginEnv{Time: time.Now()}, Secrets: l.Secrets, Hidden: p.tokens.Secrets}
-	r = &request{method: http.MethodPost}
+	r = &request{method: l.Method}
 	r.header, err = l.fixedHeaders.Read()
 	if err != nil {
 		return nil, "", err
@@ -121,7 +124,7 @@ func (l *login) buildRequest(p *Poster, current string) (r *request, configured 
 	if configured, err = l.useRefreshToken(r, &filler, current); err != nil {
 		return nil, "", err
 	}
-	if r.header.Get("Content-Type") == "" {
+	if r.header.Get("Content-Type") == "" && l.Method != http.MethodGet {
 		r.header.Set("Content-Type", placeholder.FormType)
 		if json.Valid(r.body) {
 			r.header.Set("Content-Type", "application/json")
@@ -255,7 +258,8 @@ func (l *login) sendRequest(ctx context.Context, p *Poster, first *request) (*An
 		next := &request{method: r.method, url: to.String(), header: first.header.Clone(), body: r.body, needsBody: r.needsBody}
 		if a.Status != http.StatusTemporaryRedirect && a.Status != http.StatusPermanentRedirect {
 			// A failed login leads back to its form, which may set the cookie of an anonymous session.
-			if a.Status == http.StatusMovedPermanently || to.Path == from.Path || isUsableToken(l.readGrant(a).AccessToken) {
+			losesBody := a.Status == http.StatusMovedPermanently && l.Method != http.MethodGet
+			if losesBody || to.Path == from.Path || isUsableToken(l.readGrant(a).AccessToken) {
 				return a, nil
 			}
 			next.method, next.body = http.MethodGet, nil
@@ -287,6 +291,10 @@ func (l *login) readGrant(a *Answer) tokens.Grant {
 	}
 	if found, err := l.Token.Eval(loginResponseEnv{resources.ParseData(a.Body), httpx.FlattenHeader(a.Header), joinCookies(a.Header)}); err == nil {
 		grant.AccessToken, _ = found.(string)
+		var compact bytes.Buffer
+		if strings.Contains(grant.AccessToken, "\n") && json.Compact(&compact, []byte(grant.AccessToken)) == nil { // toJSON indents
+			grant.AccessToken = compact.String()
+		}
 	}
 	return grant
 }

@@ -63,3 +63,22 @@ func TestEditedHeaderNeedsAnotherLogin(t *testing.T) {
 		t.Errorf("the digests are %x, %x and %x; want only the last to differ", a, again, b)
 	}
 }
+
+func TestLoginByGET(t *testing.T) {
+	api := serve(t, respondOK)
+	issuer := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/old" && r.Method == http.MethodGet {
+			http.Redirect(w, r, "/new?"+r.URL.RawQuery, http.StatusMovedPermanently)
+			return
+		}
+		fmt.Fprintf(w, `{"token": "%s-%s-%d%s"}`, r.Method, r.URL.Query().Get("key"), r.ContentLength, r.Header.Get("Content-Type"))
+	})
+	p := open(t, api.URL, `, "auth": {"type": "login", "method": "GET", "url": "`+issuer.URL+`/old?key=${secret:key}", "token": "data.token",
+		"secrets": {"key": "a&b"}}`, resources.Network{})
+	if _, err := p.postHello(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := fmt.Sprint(api.headerValues("Authorization")), "[Bearer GET-a&b-0]"; got != want {
+		t.Errorf("the API got %s; want %s", got, want)
+	}
+}

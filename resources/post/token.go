@@ -112,7 +112,7 @@ func makeSecret(value string) resources.Secret {
 // hashSettings returns a digest of the fields of an auth block that decide which token it gets, other than secrets.
 func hashSettings(auth []byte) string {
 	fields := parseFields(auth)
-	for _, name := range []string{"header", "prefix", "headers", "secrets", "client_secret"} {
+	for _, name := range []string{"method", "header", "prefix", "headers", "secrets", "client_secret"} {
 		delete(fields, name)
 	}
 	sorted, _ := json.Marshal(fields) // they were decoded from JSON
