@@ -24,7 +24,7 @@ var argCompleters = []struct {
 }{
 	{[]string{"get", "describe", "remove", "pause", "resume"}, resourceAndScheduleNames},
 	{[]string{"explain", "history", "edit", "retry", "restart", "tail", "send", "deliveries", "replay", "drop"}, resourceNames},
-	{[]string{"trigger"}, scheduleNames},
+	{[]string{"trigger"}, triggerNames},
 	{[]string{"cordon", "uncordon", "drain"}, nodeNames},
 	{[]string{"publish", "events"}, topicNames},
 }
@@ -132,6 +132,14 @@ func resourceAndScheduleNames(ctx context.Context, o *operator, typed string) ([
 	schedules, _ := scheduleNames(ctx, o, typed) // a role may cover only resources
 	resources, err := resourceNames(ctx, o, typed)
 	return append(resources, schedules...), err
+}
+
+func triggerNames(ctx context.Context, o *operator, typed string) ([]string, error) {
+	names, err := resourceAndScheduleNames(ctx, o, typed)
+	return slices.DeleteFunc(names, func(name string) bool {
+		kind, _, _ := strings.Cut(name, "/")
+		return kind != "schedule" && !control.IsPolled(kind)
+	}), err
 }
 
 func nodeNames(ctx context.Context, o *operator, _ string) ([]string, error) {

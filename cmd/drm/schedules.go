@@ -11,8 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
@@ -80,31 +78,6 @@ func (o *operator) suggestSchedule(ctx context.Context, name string, err error) 
 	}
 	names, _ := o.control.ScheduleNames(ctx) // the suggestion is optional
 	return fmt.Errorf("%w%s", err, didYouMean(name, names))
-}
-
-func newTrigger(p process) *cobra.Command {
-	o := newOperator(p)
-	cmd := &cobra.Command{
-		Use:   "trigger schedule/NAME...",
-		Short: "Run schedules once, now",
-		Long: "Make one process of each schedule run its job now, even if the schedule is paused. The process runs\n" +
-			"the command or function that it was started with. drm trigger doesn't wait for the run; drm describe\n" +
-			"shows its result.\n\n" +
-			"It fails if the job is already running, or if no process has the schedule. A job of\n" +
-			"drm exec --once-in runs at its next call, so trigger it and then run its crontab line.",
-		Example: "  drm trigger schedule/backup",
-		Args:    cobra.MinimumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			for _, arg := range args {
-				if kind, _, _ := strings.Cut(arg, "/"); kind != "schedule" && kind != "schedules" {
-					return withExitCode(exitUsage, fmt.Errorf("expected schedule/NAME, not %q; drm get schedules lists them", arg))
-				}
-			}
-			return o.forEachKey(o.triggerSchedule)(cmd, args)
-		},
-	}
-	o.defineFlags(cmd.Flags())
-	return cmd
 }
 
 func (o *operator) triggerSchedule(ctx context.Context, key cluster.Key) error {

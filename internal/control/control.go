@@ -28,9 +28,9 @@
 //
 // Schedules have a stored record (schedule_record.go, once_record.go) and one report (schedule_report.go).
 //
-// Operations (spec.go, pause.go, retry.go, apply.go, apply_wait.go, sync.go, cordon.go, drain.go, locks.go, once.go,
-// schedule.go, publish.go) return values and print nothing. They need only the store, so they work without a live node.
-// The package links no built-in kind: see Kind.
+// Operations (spec.go, pause.go, retry.go, trigger.go, apply.go, apply_wait.go, sync.go, cordon.go, drain.go, locks.go,
+// once.go, schedule.go, publish.go) return values and print nothing. They need only the store, so they work without a
+// live node. The package links no built-in kind: see Kind.
 package control
 
 import (

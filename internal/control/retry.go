@@ -157,19 +157,25 @@ func (c *Client) checkRestartable(ctx context.Context, r *Resource) error {
 	case r.RecordedState == stateInvalid:
 		return refuse("its newest spec is invalid: " + r.Error)
 	}
-	found, err := c.readPaths(ctx, cluster.NodePath(r.Holder))
-	if err != nil {
-		return fmt.Errorf("read node %s: %w", r.Holder, err)
-	}
 	form := FormRestart
 	if r.Phase == Done {
 		form = FormRestartDone
 	}
-	var holder cluster.Node
-	if json.Unmarshal(found[0].Value, &holder) == nil && !slices.Contains(holder.Reads, form) {
+	isOlder, err := c.lacksForm(ctx, r.Holder, form)
+	if isOlder {
 		return refuse("node " + r.Holder + " runs an older version; use drm pause and drm resume")
 	}
-	return nil
+	return err
+}
+
+// lacksForm reports whether the node with the given ID is live, and doesn't announce a format.
+func (c *Client) lacksForm(ctx context.Context, id, form string) (bool, error) {
+	found, err := c.readPaths(ctx, cluster.NodePath(id))
+	if err != nil {
+		return false, fmt.Errorf("read node %s: %w", id, err)
+	}
+	var node cluster.Node
+	return json.Unmarshal(found[0].Value, &node) == nil && !slices.Contains(node.Reads, form), nil
 }
 
 // requestRestart writes a restart request and waits until the claim is newer than that of before. The request affects

@@ -152,6 +152,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 	c.Report, c.Held = p.feed.Show, p.feed.DeliveryContext()
 	p.loop = r.pulls.StreamLoop(ctx, &s.Spec, c, p.store.record.Last, p.stream)
 	p.loop.UseTokens(p.feed.Tokens)
+	p.loop.UseTriggers(p.store.runState)
 	return p, nil
 }
 
@@ -167,6 +168,7 @@ func nameSink(s *spec, raw []byte) (sink, host string) {
 
 // close closes the feed's buffer, and stores what the sink has accepted since the last poll.
 func (p *poller) close() {
+	defer p.store.runState.Close()
 	var completeUntil *time.Time
 	if gap := p.stream.Gap; gap != nil {
 		completeUntil = &gap.From

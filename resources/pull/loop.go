@@ -29,6 +29,7 @@ type Loop struct {
 	group      string // the host_limit group
 	schedule   *schedule
 	nextPollAt time.Time
+	triggers   triggers
 	queueTime  time.Duration // spent waiting for host_limit in the current poll
 	// spent waiting for response headers; not counted as slow, because a long poll is held open
 	serverTime  time.Duration
@@ -66,7 +67,10 @@ func (s *Set) StreamLoop(ctx context.Context, spec *Spec, c cluster.Claim, last 
 	}
 	l.claim.Spec, l.claim.Past = nil, nil // avoid holding thousands of specs in memory twice
 	l.schedule.immediate = l.isStreaming()
-	l.nextPollAt = l.schedule.firstPollAt(now, last)
+	l.nextPollAt, l.triggers.notBefore = l.schedule.firstPollAt(now, last), last.Until
+	if c.Past != nil && c.Past.State == StateThrottled {
+		l.triggers.notBefore = l.nextPollAt
+	}
 	switch {
 	case l.isStreaming() && (c.Past == nil || c.Past.Attempts == 0):
 		l.condition.State = resources.StateConnecting
@@ -90,11 +94,11 @@ func (l *Loop) Run(poll func(began time.Time) (Outcome, error)) error {
 	defer l.closeStream()
 	defer l.describeHostLimit().Join(l.set.o.Budgets)()
 	for {
-		if err := resources.Wait(l.ctx, time.Until(l.nextPollAt)); err != nil {
+		if err := l.awaitPoll(); err != nil {
 			return err
 		}
 		var err error
-		resources.Apart(func() { err = l.Poll(poll) })
+		resources.Apart(func() { err = l.pollAndAnswer(poll) })
 		if err != nil {
 			return err
 		}
@@ -109,6 +113,7 @@ func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 	o, err := poll(began)
 	now := time.Now()
 	failure, failed := errors.AsType[*Trouble](err)
+	l.triggers.notBefore = began.Add(max(time.Duration(l.spec.MinInterval), o.Asked))
 	switch {
 	case l.ctx.Err() != nil:
 		return resources.Cause(l.ctx)
@@ -122,6 +127,9 @@ func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 			l.schedule.failures = 0
 		}
 		l.nextPollAt = l.schedule.afterFailure(now, failure.Asked)
+		if failure.Asked > 0 || failure.State == StateThrottled {
+			l.triggers.notBefore = l.nextPollAt
+		}
 		limit.FindProcessor(l.ctx).Run(l.ctx, func() {
 			l.logAndSetCondition(cluster.Condition{State: failure.State, Err: failure, Attempts: l.schedule.failures, NextTry: l.nextPollAt})
 		})

@@ -80,7 +80,9 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	cache := tokens.NewCache(ctx, r.o.Book, c)
 	defer cache.Close()
 	cache.Rules, cache.OnCheck = h.spec.Control, func(_, refusal error) { h.notices.SetRefusal(refusal) }
+	defer h.runState.Close()
 	h.loop.UseTokens(cache)
+	h.loop.UseTriggers(h.runState)
 	h.hidden = cache.Secrets
 	defer func() { h.notices.Close(err) }()
 	err = h.loop.Run(h.poll)

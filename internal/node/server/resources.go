@@ -230,12 +230,12 @@ func (s *server) retryResource(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), retryTimeout)
 	defer cancel()
 	result, err := s.Control.Retry(ctx, key)
-	return result, markRestartConflict(err)
+	return result, markConflict(err)
 }
 
-// markRestartConflict gives control.ErrNotRestartable the status 409, and returns other errors unchanged.
-func markRestartConflict(err error) error {
-	if errors.Is(err, control.ErrNotRestartable) {
+// markConflict gives the status 409 to the refusal of a restart or a trigger, and returns other errors unchanged.
+func markConflict(err error) error {
+	if errors.Is(err, control.ErrNotRestartable) || errors.Is(err, control.ErrNotTriggerable) {
 		return httpError{http.StatusConflict, err.Error()}
 	}
 	return err
@@ -250,7 +250,19 @@ func (s *server) restartResource(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), control.RestartTimeout)
 	defer cancel()
 	next, err := s.Control.Restart(ctx, key)
-	return next, markRestartConflict(err)
+	return next, markConflict(err)
+}
+
+// triggerResource makes a resource poll, whichever node holds it.
+func (s *server) triggerResource(r *http.Request) (any, error) {
+	key, err := keyWithoutQuery(r)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), retryTimeout)
+	defer cancel()
+	_, err = s.Control.Trigger(ctx, key)
+	return struct{}{}, markConflict(err)
 }
 
 // The default and the greatest number of resources that GET /v1/rates lists.
@@ -262,6 +274,7 @@ func (s *server) activityRoutes() []route {
 		{"GET", "/v1/rates", "messages, deliveries and errors per second, and backlogs, of this node's resources or of any one resource; ?resource= ?limit=", s.serveRates, permRead},
 		{"GET", "/v1/resources/{kind}/{id}/tail", "a stream of a resource's messages, from whichever node holds it (text/event-stream)", s.streamHandler(s.tailHandler()), permOperate},
 		{"POST", "/v1/resources/{kind}/{id}/restart", "stop a resource gracefully and start it again", s.jsonHandler(s.restartResource), permOperate},
+		{"POST", "/v1/resources/{kind}/{id}/trigger", "make an http_poll or a source poll now", s.jsonHandler(s.triggerResource), permOperate},
 	}
 }
 
