@@ -7,30 +7,63 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/feed/checkpoint"
 )
 
-// checkIdentity returns events.ErrAnother if the stream was recreated.
-func (s *Stream) checkIdentity(ctx context.Context, info *jetstream.StreamInfo) error {
-	if recreated, err := s.isRecreated(ctx, info); !recreated {
-		return err
+// checkIdentity returns events.ErrAnother if the stream was recreated, or has lost its last messages.
+func (s *Stream) checkIdentity(ctx context.Context, nc *nats.Conn, info *jetstream.StreamInfo) error {
+	recreated, err := s.isRecreated(ctx, info)
+	if recreated {
+		err = fmt.Errorf("stream %s was recreated, and the old stream's messages after %d are lost: %w", s.spec.Stream, s.last, events.ErrAnother)
+	} else if err == nil {
+		err = s.checkRewind(ctx, nc, info.State)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	clear(s.unacked)
-	return fmt.Errorf("stream %s was recreated, and the old stream's messages after %d are lost: %w", s.spec.Stream, s.last, events.ErrAnother)
+	if errors.Is(err, events.ErrAnother) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		clear(s.unacked) // an ack would be taken for another message
+	}
+	return err
+}
+
+// checkRewind returns a *checkpoint.RewindError if the stream has lost messages at its end. Their sequences then go to
+// new messages, which are later than all that the reader has seen. It searches for the first of those, and needs one
+// request at most if the last message that was seen is still there.
+func (s *Stream) checkRewind(ctx context.Context, nc *nats.Conn, state jetstream.StreamState) error {
+	ctx, cancel := withRequestTimeout(ctx)
+	defer cancel()
+	seen := s.checkpoint
+	kept, hasNews := min(seen.LastSeq, state.LastSeq), !seen.LastTime.IsZero() && state.LastTime.After(seen.LastTime)
+	for low, high, at := max(state.FirstSeq, 1), kept, kept; hasNews && low <= high; at = low + (high-low)/2 {
+		switch m, err := s.getMessage(ctx, nc, getRequest{Seq: at, Next: ">"}); {
+		case err != nil:
+			return err
+		case m == nil || m.Seq > high:
+			high = at - 1
+		case m.Time.After(seen.LastTime):
+			high, kept = at-1, m.Seq-1
+		default:
+			low = m.Seq + 1
+		}
+	}
+	if kept == seen.LastSeq {
+		return nil
+	}
+	return &checkpoint.RewindError{Stream: s.spec.Stream, Kept: kept, Seen: seen.LastSeq}
 }
 
 // isRecreated reports whether info describes another stream than the checkpoint does. A new time of creation doesn't
 // prove that, because restarts of some servers change it (nats-io/nats-server#8470). The times of messages stay.
 func (s *Stream) isRecreated(ctx context.Context, info *jetstream.StreamInfo) (bool, error) {
 	switch seen, state := s.checkpoint, info.State; {
-	case state.LastSeq < s.last:
-		return true, nil
-	case seen.IsZero() || seen.Created.Equal(info.Created):
+	case seen.IsZero():
+		return state.LastSeq < s.last, nil
+	case seen.Created.Equal(info.Created):
 		return false, nil
 	case state.Msgs > 0 && state.FirstSeq <= seen.LastSeq:
 		return state.FirstTime.After(seen.LastTime), nil
@@ -62,7 +95,7 @@ func (s *Stream) adoptStream(info *jetstream.StreamInfo, delivered uint64) {
 		c.Holes = 0
 	}
 	c.Created, c.Subjects = info.Created, subjects
-	c.Through = min(c.Through, info.State.LastSeq) // a server that crashes may lose its last messages
+	c.Through = min(c.Through, info.State.LastSeq) // the consumer may have outlasted the last messages
 }
 
 // recordNewest records that the stream has reached a sequence and a time.

@@ -74,7 +74,7 @@ func (s *Stream) openSession(ctx context.Context) error {
 		return err
 	}
 	info := stream.CachedInfo()
-	if err := s.checkIdentity(ctx, info); err != nil {
+	if err := s.checkIdentity(ctx, nc, info); err != nil {
 		return err
 	}
 	c, err := s.ensureConsumer(ctx, nc, stream)

@@ -17,7 +17,7 @@
 //     for its consumers retains all unsettled events.
 //   - Messages deleted before they were read are reported as a gap, and only once if the caller stores the
 //     checkpoint. With subjects or in a mirror, so is the deletion of messages that the reader had no chance to see.
-//   - A recreated stream counts as a different log.
+//   - A recreated stream counts as a different log. So does one that has lost its last messages, from there on.
 //   - A deleted consumer is recreated at the position. A consumer that drm did not create is never modified.
 //   - A missing permission is reported immediately.
 //   - Reads go to the stream's leader, because a lagging replica would report messages that it has not seen yet as
@@ -38,6 +38,7 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/checkpoint"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/internal/feed/natsdeny"
@@ -140,12 +141,8 @@ func (s *Stream) Origin(ctx context.Context) (events.Position, error) {
 	if info.State.LastSeq == 0 {
 		return events.Position{}, nil
 	}
-	return events.Position{Rev: int64(info.State.LastSeq), Name: afterAllNames}, nil
+	return events.Position{Rev: int64(info.State.LastSeq), Name: checkpoint.AfterAllNames}, nil
 }
-
-// afterAllNames sorts after the name of every event. Without it, a position would be before the message with its
-// sequence number, which an existing consumer may still deliver.
-const afterAllNames = "~"
 
 // Seek makes Next continue after the given position. The zero Position precedes all messages.
 func (s *Stream) Seek(after events.Position) {
@@ -224,6 +221,8 @@ func (s *Stream) step(ctx context.Context, limit int) (hasSurveyed bool, err err
 	case limit == 0 || s.session.batch != nil && !time.Now().Before(s.nextSurveyAt()):
 		err := s.survey(ctx, false)
 		return s.session != nil, err
+	case s.last < s.catchUpTo && s.last >= s.checkpoint.LastSeq:
+		return s.awaitStreamEnd(ctx)
 	case s.last < s.catchUpTo:
 		return false, s.catchUp(ctx, limit)
 	case len(s.received) > 0:
@@ -241,14 +240,15 @@ func (s *Stream) catchUp(ctx context.Context, limit int) error {
 	}
 	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
+	end := min(s.catchUpTo, s.checkpoint.LastSeq)
 	for range limit {
 		m, err := s.nextMessage(ctx, s.session.nc, s.last+1)
 		if err != nil {
 			return err
 		}
 		if m == nil || m.Seq > s.catchUpTo {
-			s.accountThrough(s.catchUpTo)
-			s.last = s.catchUpTo
+			s.last = max(s.last, end)
+			s.accountThrough(s.last)
 			return nil
 		}
 		s.advanceTo(m)
@@ -258,6 +258,15 @@ func (s *Stream) catchUp(ctx context.Context, limit int) error {
 		}
 	}
 	return nil
+}
+
+// awaitStreamEnd looks for messages after the last known one, and waits a moment if there are none. A consumer that has
+// outlasted the end of its stream doesn't deliver the messages that get those sequences.
+func (s *Stream) awaitStreamEnd(ctx context.Context) (hasSurveyed bool, err error) {
+	if info, err := s.inspectStream(ctx, true); info == nil || s.last < s.checkpoint.LastSeq {
+		return false, err
+	}
+	return true, times.Sleep(ctx, minSurveyDelay)
 }
 
 // processReceived converts received messages to events. A skipped consumer sequence means that another reader got a
@@ -270,6 +279,9 @@ func (s *Stream) processReceived() error {
 			return fmt.Errorf("read from stream %s: %w", s.spec.Stream, err)
 		}
 		seq := meta.Sequence.Stream
+		if c := &s.checkpoint; seq <= c.LastSeq && meta.Timestamp.After(c.LastTime) && !c.LastTime.IsZero() {
+			return fmt.Errorf("read from stream %s: sequence %d has a new message", s.spec.Stream, seq) // see checkRewind
+		}
 		if missing := meta.Sequence.Consumer != s.session.delivered+1; missing && seq > s.last+1 {
 			s.session.delivered = meta.Sequence.Consumer - 1
 			s.catchUpTo = seq - 1

@@ -26,7 +26,7 @@ const (
 // survey updates the checkpoint. hasWaited means that a pull has just timed out. survey may close the session.
 func (s *Stream) survey(ctx context.Context, hasWaited bool) error {
 	began, c := time.Now().UTC(), &s.checkpoint
-	info, err := s.inspectStream(ctx)
+	info, err := s.inspectStream(ctx, true)
 	if info == nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func (s *Stream) checkStart(ctx context.Context) error {
 	if !s.isFiltered() {
 		return nil
 	}
-	info, err := s.inspectStream(ctx)
+	info, err := s.inspectStream(ctx, false)
 	if info != nil {
 		s.accountForStart(info)
 	}
@@ -121,7 +121,8 @@ func (s *Stream) checkStart(ctx context.Context) error {
 }
 
 // inspectStream returns the stream's info. If the stream may be another one, it closes the session and returns nil.
-func (s *Stream) inspectStream(ctx context.Context) (*jetstream.StreamInfo, error) {
+// checksEnd is for a stream whose server has restarted, while the reader was connected to another one.
+func (s *Stream) inspectStream(ctx context.Context, checksEnd bool) (*jetstream.StreamInfo, error) {
 	if s.session.nc.IsClosed() {
 		s.closeSession()
 		return nil, nil
@@ -134,6 +135,11 @@ func (s *Stream) inspectStream(ctx context.Context) (*jetstream.StreamInfo, erro
 	if nc != s.session.nc || !info.Created.Equal(s.checkpoint.Created) {
 		s.closeSession()
 		return nil, nil
+	}
+	if checksEnd {
+		if err := s.checkIdentity(ctx, nc, info); err != nil {
+			return nil, err
+		}
 	}
 	s.recordState(info)
 	return info, nil

@@ -205,12 +205,6 @@ func (l *lane) rewind(after events.Position, until *events.Position) error {
 	return nil
 }
 
-// restartLog continues with the first event of the source, after the source was replaced by another log.
-func (l *lane) restartLog() {
-	l.startLog(events.Position{})
-	l.queue, l.needsSeek = nil, true
-}
-
 const (
 	actionTest Action = "test"
 	// headerTest marks the request of a test event.

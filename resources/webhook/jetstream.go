@@ -60,6 +60,19 @@ func (c *checkpoints) prepareWrite(at events.Position) checkpoint.Stream {
 	return c.stored
 }
 
+// restartLog continues where the stream has become another log, as cause says: at its start, or after the messages that
+// it has kept.
+func (l *lane) restartLog(cause error) {
+	var after events.Position
+	if rewind, ok := errors.AsType[*checkpoint.RewindError](cause); ok && rewind.Kept > 0 {
+		if after = l.position; uint64(after.Rev) > rewind.Kept {
+			after = events.Position{Rev: int64(rewind.Kept), Name: checkpoint.AfterAllNames}
+		}
+	}
+	l.startLog(after)
+	l.queue, l.needsSeek = nil, true
+}
+
 // pollStream reads up to count events, or only surveys the stream if count is 0. It runs on the read's goroutine.
 func (r *reader) pollStream(ctx context.Context, count int, consumed events.Position) readResult {
 	batch, reached, err := r.stream.Poll(ctx, count, consumed)

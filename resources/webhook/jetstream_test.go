@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -420,4 +422,48 @@ func benchDeliver(b *testing.B, hold func(*receiver)) {
 		b.Fatalf("%d of %d events were delivered", came.Load(), b.N)
 	}
 	b.ReportMetric(float64(b.N)/time.Since(begin).Seconds(), "delivered/s")
+}
+
+// NATS returns without the last three messages, and gives their sequences to new ones. Its consumer is lost with them,
+// or has outlasted them.
+func TestStreamThatHasLostItsEnd(t *testing.T) {
+	t.Parallel()
+	for _, lost := range []string{"", "msgs"} {
+		for _, early := range []int{0, 2, 5} { // of the six new messages, those that precede the webhook's return
+			t.Run(fmt.Sprint(lost, early), func(t *testing.T) {
+				t.Parallel()
+				s := newStreamFixture(t)
+				var gaps atomic.Int64
+				s.runner.meter.Gaps = func() { gaps.Add(1) }
+				r := newReceiver(t, func(_ http.ResponseWriter, req *http.Request) { s.recordPost(req) })
+				dir, saved := filepath.Join(s.nats.Options.StoreDir, "jetstream", "$G", "streams", "ORDERS", lost), t.TempDir()
+				whileStopped := func(change func() error) {
+					s.nats.Stop()
+					if err := change(); err != nil {
+						t.Fatal(err)
+					}
+					s.nats.Start(t)
+					s.js = s.nats.JetStream(t)
+				}
+				s.publish("kept0", "kept1", "kept2", "kept3")
+				whileStopped(func() error { return os.CopyFS(saved, os.DirFS(dir)) })
+				s.publish("lost0", "lost1", "lost2")
+				end, _ := s.run(r.URL, `, "start": "oldest"`)
+				s.awaitPosts(7)
+				s.awaitLedger("has read all", 0, func(l ledger) bool { return l.cursor.At.Rev == 7 && len(l.cursor.Flight) == 0 })
+				end()
+				whileStopped(func() error { return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(saved))) })
+
+				ids := []string{"new0", "new1", "new2", "new3", "new4", "new5"}
+				s.publish(ids[:early]...)
+				s.run(r.URL, `, "start": "oldest"`)
+				s.awaitState(stateMissed)
+				s.awaitPosts(early)
+				s.publish(ids[early:]...)
+				if posts := s.awaitPosts(len(ids) - early); len(posts) != 13 || gaps.Load() != 1 {
+					t.Errorf("got %v and %d gaps; want each of the 13 messages once, and one gap", posts, gaps.Load())
+				}
+			})
+		}
+	}
 }

@@ -148,7 +148,7 @@ func (r *reader) handleResult(res readResult) error {
 	case errors.Is(res.err, events.ErrGap), errors.Is(res.err, events.ErrAnother):
 		r.onGap(res.err)
 		if errors.Is(res.err, events.ErrAnother) {
-			r.lane.restartLog()
+			r.lane.restartLog(res.err)
 		}
 		return nil
 	case res.err != nil:

@@ -5,9 +5,16 @@
 package checkpoint
 
 import (
+	"fmt"
 	"slices"
 	"time"
+
+	"github.com/drm-cluster/drm/events"
 )
+
+// AfterAllNames sorts after the name of every event. Without it, a position would be before the message with its
+// sequence number, which an existing consumer may still deliver.
+const AfterAllNames = "~"
 
 // Stream is the checkpoint of one reader. The zero value means that the reader has never seen the stream.
 //
@@ -67,3 +74,17 @@ func (s Stream) ShouldReplace(stored Stream, isLast bool) bool {
 	hasMoved, isStale := s.Through != stored.Through, stored.Through < s.StaleBelow || stored.Time.Before(s.StaleBefore)
 	return !s.Created.Equal(stored.Created) || hasMoved && isStale || isLast && (hasMoved || isStale)
 }
+
+// RewindError reports that a stream has lost the messages after Kept, and gives their sequences to new ones.
+type RewindError struct {
+	Stream     string
+	Kept, Seen uint64
+}
+
+func (e *RewindError) Error() string {
+	return fmt.Sprintf("stream %s has lost its messages %d to %d, as in a power cut or a restore; the webhook continues with "+
+		"those that were published since", e.Stream, e.Kept+1, e.Seen)
+}
+
+// Unwrap returns events.ErrAnother, because later positions are no longer valid.
+func (*RewindError) Unwrap() error { return events.ErrAnother }
