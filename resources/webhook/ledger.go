@@ -67,6 +67,9 @@ type cursor struct {
 	Aside   []Aside     `json:"aside,omitempty"`
 	// FailingSince is the time of the first failed attempt since the last delivery.
 	FailingSince time.Time `json:"failing_since,omitzero"`
+	// QuotaAt is the end of the pause after a 429 with which those failures began. A receiver that has accepted events
+	// is expected to accept more then, so the log keeps them for it. Older releases omit it.
+	QuotaAt time.Time `json:"quota_at,omitzero"`
 	// FailedFor is the part of the time since then that counts for disable.failing_for. Older releases omit it and Outage.
 	FailedFor time.Duration `json:"failed_for_ns,string,omitempty"`
 	Outage    *blindOutage  `json:"outage,omitempty"`
@@ -331,6 +334,9 @@ func ReadEntry(name string, value []byte) Entry {
 		e := Entry{Cursor: &Need{Topics: c.Topics, After: c.readingAt(), Idle: c.Disabled != nil || !c.FailingSince.IsZero()}}
 		if c.Disabled == nil {
 			e.Cursor.FailingSince = c.FailingSince
+			if len(c.Taken) > 0 && !c.FailingSince.IsZero() && !c.QuotaAt.IsZero() {
+				e.Cursor.FailingSince, e.Cursor.Idle = c.QuotaAt, time.Now().After(c.QuotaAt)
+			}
 		}
 		for _, f := range c.Flight {
 			e.Refs = append(e.Refs, f.Event)

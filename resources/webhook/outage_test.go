@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -186,5 +187,33 @@ func TestProbeEndsTheFailure(t *testing.T) {
 	b.lane.finishProbe(b.lane.active[b.startReady()[0]], probeSeen, nil, b.now)
 	if b.commit(); b.lane.pacer.failures > 0 || !b.readLedger().cursor.FailingSince.IsZero() {
 		t.Error("the webhook is still failing; want it ready")
+	}
+}
+
+// The log keeps the events of a receiver that has used up its quota, but not of one that accepts nothing.
+func TestReceiverWithAQuotaIsWorking(t *testing.T) {
+	tooMany := outcome{verdict: refused, status: http.StatusTooManyRequests, retryAfter: 10 * time.Minute, err: errTest}
+	for name, test := range map[string]struct {
+		outcomes []outcome
+		isIdle   bool
+	}{
+		"first pause":        {[]outcome{success, tooMany}, false},
+		"pause of next turn": {[]outcome{success, tooMany, success, tooMany}, false},
+		"second pause":       {[]outcome{success, tooMany, tooMany}, true},
+		"never accepted":     {[]outcome{tooMany}, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newDefaultLane(t, sequential)
+			for _, o := range test.outcomes {
+				time.Sleep(time.Until(b.lane.pacer.pausedUntil))
+				b.now = time.Now()
+				b.addEvent()
+				b.finish(b.startReady()[0], o)
+			}
+			time.Sleep(5 * time.Minute)
+			if need := ReadEntry(cursorName, mustMarshal(b.lane.buildCursor())).Cursor; need.Idle != test.isIdle {
+				t.Errorf("%s: got %+v, want idle: %v", name, need, test.isIdle)
+			}
+		})
 	}
 }

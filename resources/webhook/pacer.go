@@ -25,6 +25,7 @@ type pacer struct {
 
 	pausedUntil time.Time // the receiver has asked for no request before this time
 	throttledAt time.Time // the first 429 since the last delivery
+	quotaAt     time.Time // see cursor.QuotaAt
 
 	failures     int           // failed attempts since the last delivery, whatever their cause
 	failingSince time.Time     // the first of those, possibly under an earlier holder
@@ -115,7 +116,7 @@ func (p *pacer) recordAnswer(err error, now time.Time) {
 
 // recordDelivery resets the failure count and closes the breaker.
 func (p *pacer) recordDelivery() {
-	p.failures, p.failedFor, p.failingSince, p.throttledAt = 0, 0, time.Time{}, time.Time{}
+	p.failures, p.failedFor, p.failingSince, p.throttledAt, p.quotaAt = 0, 0, time.Time{}, time.Time{}, time.Time{}
 	p.closeBreaker()
 }
 
@@ -132,6 +133,9 @@ func (p *pacer) recordFailure(o outcome, cause failureCause, now time.Time) {
 	case causeThrottle:
 		if p.throttle(o, now); p.pausedUntil.Sub(p.throttledAt) < time.Duration(p.breaker.OpenFor) {
 			return // throttling counts as a failure only if it lasts
+		}
+		if p.quotaAt.IsZero() && (p.failingSince.IsZero() || now.Sub(p.failingSince) < time.Duration(p.breaker.OpenFor)) {
+			p.quotaAt = p.pausedUntil
 		}
 	case causeEvent:
 		if o.status != 0 {

@@ -65,7 +65,7 @@ func (l *lane) buildCursor() cursor {
 	c := cursor{
 		Topics: l.spec.Topics, Source: l.spec.Source.identity(), At: l.position, Spec: l.specRev, Account: l.account, Epoch: l.epoch,
 		Taken: l.recentDeliveries, Answers: l.askResults, Aside: l.asides, FailingSince: l.pacer.failingSince, Disabled: l.disabled,
-		FailedFor: l.pacer.failedFor, Outage: l.pacer.blind,
+		QuotaAt: l.pacer.quotaAt, FailedFor: l.pacer.failedFor, Outage: l.pacer.blind,
 	}
 	c.Stream = l.checkpoints.prepareWrite(l.position)
 	c.Lazy = l.isLazy
@@ -166,9 +166,9 @@ func (l *lane) restoreCursor(found ledger, now time.Time) (specChanged bool) {
 		l.disabled = c.Disabled
 	}
 	specChanged = c.Spec < l.specRev
-	l.pacer.failedFor, l.pacer.countedAt = c.FailedFor, now
+	l.pacer.failedFor, l.pacer.countedAt, l.pacer.quotaAt = c.FailedFor, now, c.QuotaAt
 	if specChanged {
-		l.pacer.failingSince, l.pacer.failedFor = time.Time{}, 0
+		l.pacer.failingSince, l.pacer.failedFor, l.pacer.quotaAt = time.Time{}, 0, time.Time{}
 	} else if c.Outage != nil && l.lastErr != nil {
 		l.pacer.resumeOutage(now)
 		l.pacer.blind, l.pacer.openedAt, l.pacer.endpointFailures = c.Outage, c.Outage.OpenedAt, l.spec.Breaker.Failures
