@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -29,6 +30,7 @@ type nodeLeaseMove struct {
 	next     *lease // granted, and not yet seen to carry the node's key
 	used     bool   // the key may be on next
 	granting bool
+	writing  bool // the node's cordon is being moved
 	attempts int
 	retryAt  Instant
 }
@@ -66,6 +68,8 @@ func (l *Loop) replaceNodeLease(now Instant) {
 		m.used = true
 		l.updateNodeKey(func(*Node) {})
 		l.grantAhead(0, now) // the older leases get no more bids
+	case l.view.cordons[l.cfg.Self.ID].lease == old.id:
+		l.moveCordon(now)
 	default:
 		l.term.promote(m.next)
 		old.retireReplaced()
@@ -73,6 +77,23 @@ func (l *Loop) replaceNodeLease(now Instant) {
 		l.failures.changed = l.failures.changed || len(l.failures.own) > 0
 		*m = nodeLeaseMove{}
 	}
+}
+
+// moveCordon moves a cordon that is meant to end with the node to the lease that now carries the node's key.
+func (l *Loop) moveCordon(now Instant) {
+	m, c, path := &l.leaseMove, l.view.cordons[l.cfg.Self.ID], CordonPath(l.cfg.Self.ID)
+	if m.writing || now < l.requestRetryAt {
+		return
+	}
+	m.writing = true
+	value, _ := json.Marshal(c.Cordon) // it was decoded from JSON
+	l.enqueue(request{
+		op: Op{If: []Guard{{path, c.rev}}, Path: path, Value: value, Lease: m.next.id},
+		then: func(Result, Answer, error) {
+			m.writing = false
+			l.backOffRequests() // until the view shows the result
+		},
+	})
 }
 
 // grantNextNodeLease requests the lease to which the node's key will move.

@@ -261,6 +261,31 @@ func TestFailoverAfterAnElection(t *testing.T) {
 	}
 }
 
+// A cordon on the node's lease, as drm drain --until-exit writes it, outlasts elections and ends with the node.
+func TestDrainUntilExitOutlastsElections(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *sim) {
+		s.putAll(10)
+		s.start("a")
+		s.start("b")
+		time.Sleep(10 * time.Second)
+		node, _ := s.memory.Get(cluster.NodePath("a"))
+		_, err := s.memory.Client("hook").Commit(t.Context(), []cluster.Op{{Path: cluster.CordonPath("a"), Value: []byte(drain), Lease: node.Lease}})
+		s.require(err == nil, "write the cordon: %v", err)
+		for range 2 {
+			pauseLeader(s.memory)
+			time.Sleep(15 * time.Second)
+			s.require(s.counts()["b"] == 10, "after an election the nodes run %v, want all on b", s.counts())
+		}
+		_, exists := s.memory.TimeToLive(node.Lease)
+		s.require(!exists, "the inherited lease is still there")
+		s.crash("a", false)
+		time.Sleep(time.Minute)
+		_, exists = s.memory.Get(cluster.CordonPath("a"))
+		s.require(!exists, "the cordon has outlasted its node")
+	})
+}
+
 func TestResumedLeaderTakesNoLock(t *testing.T) {
 	t.Parallel()
 	for name, fault := range moveFaults {

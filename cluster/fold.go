@@ -602,10 +602,11 @@ func (v *view) updatePeerSlots(p *peer, st foldContext) {
 	}
 }
 
-// cordon is a Cordon with its mod revision.
+// cordon is a Cordon with its mod revision, and its lease if it has one.
 type cordon struct {
 	Cordon
-	rev int64
+	rev   int64
+	lease LeaseID
 }
 
 // foldCordon applies the creation, change or deletion of a cordon, and reports whether the record was newer than the
@@ -618,7 +619,7 @@ func (v *view) foldCordon(node string, r Record, st foldContext) bool {
 	if r.Deleted {
 		delete(v.cordons, node)
 	} else {
-		v.cordons[strings.Clone(node)] = cordon{ReadCordon(r.Value), r.Rev}
+		v.cordons[strings.Clone(node)] = cordon{ReadCordon(r.Value), r.Rev, r.Lease}
 	}
 	if p := v.nodes[node]; p != nil && v.applyCordon(p) {
 		v.updatePeerSlots(p, st)

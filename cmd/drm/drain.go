@@ -37,8 +37,8 @@ func newDrain(p process) *cobra.Command {
 			"feeds; run it with --dry-run to find them first.\n\n" +
 			"An interrupt or --deadline stops the wait, but not the drain. Run the same command again to see its\n" +
 			"progress.\n\n" +
-			"--until-exit is for a preStop hook in Kubernetes. The cordon then ends with the node's lease: when\n" +
-			"the node exits, or earlier after an outage or election of etcd. NODE defaults to $DRM_NODE.",
+			"--until-exit is for a preStop hook in Kubernetes. The cordon then ends when the node exits, or\n" +
+			"loses its lease in an outage of etcd. NODE defaults to $DRM_NODE.",
 		Example: "  drm drain a --reason 'new kernel' --deadline 5m && ssh a reboot",
 		Args: func(cmd *cobra.Command, args []string) error {
 			return cobra.ExactArgs(1)(cmd, d.addDefaultNode(args))

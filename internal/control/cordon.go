@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -65,35 +67,48 @@ func (c *Client) Cordon(ctx context.Context, node, reason string, force bool) (C
 	}
 	result, err := c.findCordon(ctx, s, node, force)
 	if err == nil {
-		_, err = c.putCordon(ctx, &result, reason, false, 0)
+		_, err = c.putCordon(ctx, &result, reason, false, cluster.Record{})
 	}
 	return result, err
 }
 
-// findCordonLease returns the lease for DrainOptions.UntilExit, which is that of the node's key. An existing cordon
-// keeps its own lease, or none, so that an operator's cordon outlasts the node.
-func (c *Client) findCordonLease(ctx context.Context, node string) (cluster.LeaseID, error) {
-	records, err := c.readPaths(ctx, cluster.CordonPath(node), cluster.NodePath(node))
-	if err != nil {
-		return 0, fmt.Errorf("read the lease of %s: %w", node, err)
-	}
-	for _, r := range records {
-		if !r.Deleted {
-			return r.Lease, nil
+// putCordonUntilExit writes a drain on the lease of the node's key, which the node moves along after an election. It
+// begins again if the key has moved meanwhile, or the outcome is unknown. An existing cordon keeps its own lease, or
+// none, so that an operator's cordon outlasts the node.
+func (c *Client) putCordonUntilExit(ctx context.Context, result *Cordon, reason string) (rev int64, err error) {
+	const attempts = 5
+	for range attempts {
+		records, readErr := c.readPaths(ctx, cluster.CordonPath(result.Node), cluster.NodePath(result.Node))
+		if readErr != nil {
+			return 0, fmt.Errorf("read the lease of %s: %w", result.Node, readErr)
+		}
+		i := slices.IndexFunc(records, func(r cluster.Record) bool { return !r.Deleted })
+		if i < 0 {
+			return 0, fmt.Errorf("drain %s until it exits: no such node is running", result.Node)
+		}
+		if rev, err = c.putCordon(ctx, result, reason, true, records[i]); err == nil || errors.Is(err, cluster.ErrRefused) {
+			break
 		}
 	}
-	return 0, fmt.Errorf("drain %s until it exits: no such node is running", node)
+	return rev, err
 }
 
-// putCordon writes the node's cordon, attached to lease unless that is 0, and returns its revision. Of concurrent
-// writes the last one wins.
-func (c *Client) putCordon(ctx context.Context, result *Cordon, reason string, drain bool, lease cluster.LeaseID) (rev int64, err error) {
+// putCordon writes the node's cordon, and returns its revision. If the record beside has a lease, the cordon gets it,
+// provided that the record is unchanged. Otherwise, of concurrent writes the last one wins.
+func (c *Client) putCordon(ctx context.Context, result *Cordon, reason string, drain bool, beside cluster.Record) (rev int64, err error) {
 	result.Cordon = new(cmp.Or(result.Before, &cluster.Cordon{}).Mark(reason, drain, time.Now()))
 	value, err := json.Marshal(result.Cordon)
 	if err != nil {
 		return 0, fmt.Errorf("encode cordon: %w", err)
 	}
-	answer, err := c.commitWrites(ctx, cluster.Op{Path: cluster.CordonPath(result.Node), Value: value, Lease: lease})
+	op := cluster.Op{Path: cluster.CordonPath(result.Node), Value: value, Lease: beside.Lease}
+	if beside.Lease != 0 {
+		op.If = []cluster.Guard{{Path: beside.Path, Rev: beside.Rev}}
+	}
+	answer, err := c.commitWrites(ctx, op)
+	if err == nil && !answer.Results[0].Done {
+		err = fmt.Errorf("drain %s until it exits: its key keeps changing; try again", result.Node)
+	}
 	return answer.Rev, err
 }
 

@@ -64,12 +64,12 @@ func (c *Client) Drain(ctx context.Context, node string, o DrainOptions) (*Drain
 		return nil, err
 	}
 	d.Discards, err = c.findDiscards(ctx, d)
-	var lease cluster.LeaseID
-	if err == nil && o.UntilExit {
-		lease, err = c.findCordonLease(ctx, node)
-	}
-	if err == nil && !o.DryRun {
-		d.rev, err = c.putCordon(ctx, &d.Cordon, o.Reason, true, lease)
+	switch {
+	case err != nil || o.DryRun:
+	case o.UntilExit:
+		d.rev, err = c.putCordonUntilExit(ctx, &d.Cordon, o.Reason)
+	default:
+		d.rev, err = c.putCordon(ctx, &d.Cordon, o.Reason, true, cluster.Record{})
 	}
 	if err == nil {
 		err = c.findOthers(ctx, s, d)

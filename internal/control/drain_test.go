@@ -1,8 +1,12 @@
 package control
 
 import (
+	"context"
+	"errors"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -30,4 +34,36 @@ func TestDrainWaitsForHealthyResources(t *testing.T) {
 	if !p.compareStatuses(map[cluster.Key]*Status{was: trouble}) {
 		t.Errorf("an old trouble is waited for: %+v", p)
 	}
+}
+
+// movingStore moves a node's key to another lease before the first write, as the node does after an election.
+type movingStore struct {
+	*memoryStore
+	move func()
+}
+
+func (s movingStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	if ops[0].Path != "" {
+		s.move()
+	}
+	return s.memoryStore.Commit(ctx, ops)
+}
+
+func TestCordonFollowsAKeyThatMoves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newMemoryStore()
+		register := func(id cluster.LeaseID) {
+			_, grantErr := store.client.Grant(t.Context(), id, time.Minute)
+			_, err := store.Commit(t.Context(), []cluster.Op{{Path: cluster.NodePath("a"), Value: []byte("{}"), Lease: id}})
+			if err := errors.Join(grantErr, err); err != nil {
+				t.Fatal(err)
+			}
+		}
+		register(1)
+		client := New(Config{Store: movingStore{store, sync.OnceFunc(func() { register(2) })}})
+		_, err := client.putCordonUntilExit(t.Context(), &Cordon{Node: "a"}, "")
+		if cordon, _ := store.memory.Get(cluster.CordonPath("a")); err != nil || cordon.Lease != 2 {
+			t.Errorf("got the lease %d and the error %v, want the lease 2", cordon.Lease, err)
+		}
+	})
 }
