@@ -6,6 +6,7 @@ import (
 	"container/heap"
 	"iter"
 	"math"
+	"maps"
 	"slices"
 	"time"
 
@@ -250,22 +251,41 @@ func (v *view) balanceInPairs(shares []share, me *peer, now Instant) (placing, b
 	for i := range shares {
 		shares[i].quota = shares[i].load
 	}
+	members, gains := slices.Clone(shares), map[*class]map[*peer]int64{}
 	for {
 		slices.SortFunc(shares, func(a, b share) int {
 			return cmp.Or(cmp.Compare(b.quota*a.peer.Weight, a.quota*b.peer.Weight), cmp.Compare(a.peer.id, b.peer.id))
 		})
 		from, to, c, w := widestGap(shares, held, v.bandPercent(now))
 		if w == 0 {
-			return placing, balancing
+			return placing, matchGains(members, gains, me)
 		}
 		shares[from].quota -= w
 		shares[to].quota += w
 		held[shares[from].peer][c] -= w
 		held[shares[to].peer][c] += w
-		if shares[from].peer == me {
-			balancing = append(balancing, flow{to: shares[to].peer, class: c, weight: w, cause: CauseBalance})
+		if gains[c] == nil {
+			gains[c] = map[*peer]int64{}
+		}
+		gains[c][shares[from].peer] -= w
+		gains[c][shares[to].peer] += w
+	}
+}
+
+// matchGains returns the flows from me that give each of members its net gain of each class. The steps that have led to
+// the gains are no flows: they may give and then refill, and nodes whose views differ slightly choose other pairs.
+func matchGains(members []share, gains map[*class]map[*peer]int64, me *peer) (flows []flow) {
+	for _, c := range slices.SortedFunc(maps.Keys(gains), func(a, b *class) int { return cmp.Compare(a.name, b.name) }) {
+		for i, sh := range members {
+			members[i].quota = sh.load + gains[c][sh.peer]
+		}
+		for _, f := range matchSurplus(members, me) {
+			if f.class = c; c.mayEvenOut(me, f.to) {
+				flows = append(flows, f)
+			}
 		}
 	}
+	return flows
 }
 
 // widestGap returns the indexes of the two nodes with the largest load difference that a move would narrow, and the

@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"container/heap"
+	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -281,6 +282,13 @@ func (s *planSim) add(from, to int) {
 	}
 }
 
+// pin adds resources that require a node.
+func (s *planSim) pin(count int, node string) {
+	for i := range count {
+		s.put(ResourcePath(key(100_000+i)), json.RawMessage(`{"requires":{"node":"`+node+`"}}`), 0)
+	}
+}
+
 func (s *planSim) boot(n int) {
 	for i := range n {
 		s.start(fmt.Sprintf("n%d", i))
@@ -372,6 +380,32 @@ var planCases = []struct {
 		s.bootAndSettle(10, 1000)
 		s.start("late")
 		return s.now, planExpectation{moves: 90, spread: 1}
+	}},
+	{"join beside a pinned resource", func(s *planSim) (Instant, planExpectation) {
+		s.pin(1, "n0")
+		s.bootAndSettle(10, 1000)
+		s.start("late")
+		return s.now, planExpectation{moves: 91, spread: 0}
+	}},
+	{"join of two beside many pinned resources", func(s *planSim) (Instant, planExpectation) {
+		s.pin(300, "n0")
+		s.bootAndSettle(4, 600)
+		s.run(time.Minute)
+		s.moves = 0
+		s.start("late")
+		s.start("later")
+		return s.now, planExpectation{moves: 240, spread: 180}
+	}},
+	{"join beside a node of another kind", func(s *planSim) (Instant, planExpectation) {
+		s.bootAndSettle(3, 900)
+		s.offer = func(n *Node) {
+			if n.ID == "work" {
+				n.Kinds = []string{"other"}
+			}
+		}
+		s.start("work")
+		s.start("late")
+		return s.now, planExpectation{moves: 225, spread: 225} // work has nothing to run
 	}},
 	{"leave", func(s *planSim) (Instant, planExpectation) {
 		s.bootAndSettle(10, 1000)
