@@ -159,20 +159,30 @@ func readCursors(from io.Reader, each func(json.RawMessage)) error {
 	for {
 		var value json.RawMessage
 		start := decoder.InputOffset()
-		err := decoder.Decode(&value)
+		err := errNotAnObject // checked first, because numbers without a separator never end
+		if !decoder.More() || beginsObject(decoder.Buffered()) {
+			err = decoder.Decode(&value)
+		}
 		switch {
-		case err == nil && value[0] == '{':
+		case err == nil:
 			limited.N += decoder.InputOffset() - start
 			each(value)
 			continue
-		case err == nil:
-			err = errNotAnObject
 		case limited.N == 0 && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)):
 			err = errCursorTooLarge
 		case errors.Is(err, io.EOF):
 			return nil
 		}
-		return fmt.Errorf("read $DRM_SAVE: %w; write only JSON objects to it", err)
+		return fmt.Errorf("read $DRM_SAVE: %w; write only JSON objects to it, such as {\"offset\": 17}", err)
+	}
+}
+
+// beginsObject reports whether the first byte of text that is not white space is an opening brace.
+func beginsObject(text io.Reader) bool {
+	for b := make([]byte, 1); ; {
+		if _, err := text.Read(b); err != nil || b[0] > ' ' {
+			return b[0] == '{'
+		}
 	}
 }
 

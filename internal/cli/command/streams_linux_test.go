@@ -32,6 +32,14 @@ func TestReadCursors(t *testing.T) {
 	}
 }
 
+// A number has no end of its own, so it must be refused before the next read.
+func TestBareNumberIsRefusedAtOnce(t *testing.T) {
+	input := io.MultiReader(strings.NewReader("{}\n12"), iotest.ErrReader(errors.New("the command has written no more")))
+	if err := readCursors(input, func(json.RawMessage) {}); !errors.Is(err, errNotAnObject) {
+		t.Errorf("got %v, want %v", err, errNotAnObject)
+	}
+}
+
 // Neither the cursors nor the last line depend on how a command's output is split into reads.
 func FuzzCommandOutput(f *testing.F) {
 	for _, seed := range []string{`{"n":1}{"n":2}`, "{}\n[1]", "first\nlast\n \n", "\xff{"} {
