@@ -188,7 +188,7 @@ func resourceHistoryRow(e history.Entry) []string {
 	row := []string{e.At.Local().Format(time.DateTime), e.What, e.Node, "", "", e.Why}
 	if len(e.Moves) > 0 {
 		m := e.Moves[len(e.Moves)-1]
-		row[0], row[2], row[3], row[4] = e.TimeOf(m).Local().Format(time.DateTime), m.From, m.To, formatMoveGap(m)
+		row[0], row[2], row[3], row[4] = e.TimeOf(m).Local().Format(time.DateTime), m.From, m.To, formatMoveGap(e, m)
 	}
 	return row
 }

@@ -160,7 +160,7 @@ func (c *historyCommand) row(e history.Entry) []string {
 func formatEntryGap(e history.Entry) string {
 	var parts []string
 	if e.Gap != nil {
-		parts = slices.Compact([]string{formatMillis(e.Gap.Middle), formatMillis(e.Gap.Most)})
+		parts = slices.Compact([]string{formatGap(e, e.Gap.Middle), formatGap(e, e.Gap.Most)})
 	}
 	switch {
 	case e.UnknownGaps > 0 && e.Gap == nil:
@@ -171,20 +171,24 @@ func formatEntryGap(e history.Entry) string {
 	return strings.Join(parts, ", ")
 }
 
-// formatMoveGap formats the gap of one move.
-func formatMoveGap(m history.Move) string {
+// formatMoveGap formats the gap of one move of e.
+func formatMoveGap(e history.Entry, m history.Move) string {
 	switch {
 	case m.GapUnknown:
 		return "unknown"
 	case m.Gap != nil:
-		return formatMillis(*m.Gap)
+		return formatGap(e, *m.Gap)
 	}
 	return ""
 }
 
-func formatMillis(n int64) string {
-	if n == 0 {
+// formatGap formats a gap of e in milliseconds. That of a lost node begins with its last known renewal, so it is a bound.
+func formatGap(e history.Entry, n int64) string {
+	switch {
+	case n == 0:
 		return "<1ms"
+	case e.What == history.Lost:
+		return "≤" + (time.Duration(n) * time.Millisecond).String()
 	}
 	return (time.Duration(n) * time.Millisecond).String()
 }
@@ -246,7 +250,7 @@ func (c *historyCommand) printEntry(ctx context.Context, id string) error {
 	}
 	rows := [][]string{{"TIME", "RESOURCE", "FROM", "TO", "GAP"}}
 	for _, m := range entry.Moves {
-		rows = append(rows, []string{m.At.Local().Format(time.TimeOnly), m.Resource, m.From, m.To, formatMoveGap(m)})
+		rows = append(rows, []string{m.At.Local().Format(time.TimeOnly), m.Resource, m.From, m.To, formatMoveGap(*entry, m)})
 	}
 	fmt.Fprintln(c.stdout)
 	return c.print(nil, rows)

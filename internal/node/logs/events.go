@@ -176,6 +176,7 @@ func eventAttrs(e cluster.Event) []slog.Attr {
 	add(e.Count != 0, slog.Int("count", e.Count))
 	add(e.Drift != 0, slog.Int("drift", e.Drift))
 	add(e.Gap > 0, slog.Duration("gap", e.Gap))
+	add(e.Gap > 0 && e.Reason == cluster.ChangeTakeover, slog.Bool("gap_is_upper_bound", true))
 	add(e.Err != nil, slog.Any("err", errors.Join(e.Err))) // Join hides a MarshalJSON, so that err is always text
 	return attrs
 }

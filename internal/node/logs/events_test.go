@@ -27,7 +27,7 @@ func TestEventLog(t *testing.T) {
 	events.Observe(cluster.Event{Type: cluster.BidWon, Key: cluster.Key{Kind: "websocket", ID: "quiet"}})
 	events.Close()
 	for _, want := range []string{
-		`level=INFO msg=started kind=websocket resource=a epoch=7 reason=takeover gap=143.21ms`,
+		`level=INFO msg=started kind=websocket resource=a epoch=7 reason=takeover gap=143.21ms gap_is_upper_bound=true`,
 		`level=INFO msg="term started" term=1 ttl=8s`,
 		`level=WARN msg="term started" term=2 ttl=15s asked=8s hint="the TTL was raised: the configured one is below etcd's minimum, or too short for the safety margin"`,
 		`level=WARN msg="lost lease" reason=revoked lease=1f`,

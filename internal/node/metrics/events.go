@@ -65,7 +65,8 @@ func newEventMetrics(with promauto.Factory) eventMetrics {
 				"with a new epoch), adopted (from a request whose outcome was unknown).",
 			"reason", ChangeReasons),
 		gaps: NewHistograms(with, "drm_ownership_gap_seconds",
-			"Downtime of a resource before it started on this node, if known.",
+			"Downtime of a resource before it started on this node, if known. For a takeover it is an upper bound, counted from the "+
+				"last sign of the old holder.",
 			"reason", ChangeReasons),
 		unknownGaps: NewCounter(with, "drm_ownership_gaps_unknown_total",
 			"Starts after a downtime of unknown length, which drm_ownership_gap_seconds omits."),

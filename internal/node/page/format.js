@@ -52,3 +52,6 @@ export const replaceUnderscores = name => name.replace(/_/g, ' ');
 
 // capitalize capitalizes text, unless its first word looks like a name, a path or a URL.
 export const capitalize = text => (/^[a-z]+\b(?![-:/.\d_])/.test(text) ? text[0].toUpperCase() + text.slice(1) : text);
+
+// formatGap formats a downtime that an event has caused. For a lost node, only an upper bound is known.
+export const formatGap = (gap, event) => (event.type === 'lost' ? '≤ ' : '') + formatDuration(gap);

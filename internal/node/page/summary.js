@@ -26,7 +26,7 @@ function describeFailoverTime(event) {
   if (event.unknownGaps) return ' after an unknown time';
   if (!event.gap) return '';
   if (longestGap(event) < 1) return ' immediately';
-  return `${event.type === 'lost' ? ' after' : ' within'} ${formatDuration(longestGap(event))}`;
+  return ` within ${formatDuration(longestGap(event))}`;
 }
 
 // describeDowntime returns the end of a sentence about moves, such as ", down for at most 20 ms".

@@ -2,7 +2,7 @@
 // holds, and a ribbon for each move between nodes. The resource chart has a lane for each resource, divided by holder.
 import {describePhase, renderMarker, resourceURL} from '../components.js';
 import {el, select} from '../dom.js';
-import {formatCount, formatDuration, formatTime, minute, second} from '../format.js';
+import {formatCount, formatGap, formatTime, minute, second} from '../format.js';
 import {isDeparture, isEtcdFailure, isHealthChange, isNodeFailure, isUnplanned, listMoves} from '../model.js';
 import {toneOf} from '../search.js';
 import {chartEnd, isRewound, state} from '../state.js';
@@ -400,12 +400,12 @@ function renderResourceLane(resource, moves, {begin, end, percent}) {
     const [left, right] = [percent(move.at), percent(until)];
     const hasGap = move.at > begin && move.gap != null;
     const unplanned = isUnplanned(move.event);
-    const label = right - left > 8 && [hasGap && unplanned && el('b', {}, formatDuration(move.gap), ' gap, '), move.to];
+    const label = right - left > 8 && [hasGap && unplanned && el('b', {}, formatGap(move.gap, move.event), ' gap, '), move.to];
     const shade = state.cluster.nodes.findIndex(node => node.id === move.to) % 3;
     const segment = el('span', {class: 'seg n' + shade, style: place(left, right)}, label);
     if (!hasGap) return segment;
     const route = `${move.from ?? 'no node'} to ${move.to}`;
-    const title = `${route} at ${formatTime(move.at)}: down for ${formatDuration(move.gap)}`;
+    const title = `${route} at ${formatTime(move.at)}: down for ${formatGap(move.gap, move.event)}`;
     return [segment, el('i', {class: 'cut' + (unplanned ? ' bad' : ''), style: {left: left + '%'}, title})];
   });
   const reason = `${describePhase(resource)}: ${resource.detail ?? resource.reason}`;

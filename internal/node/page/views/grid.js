@@ -154,7 +154,7 @@ function describeCell(cell) {
   if (first.error) {
     detail = `: ${first.error}`;
   } else if (first.gap != null && first.from) {
-    detail = `, moved from ${first.from} ${formatAge(now() - first.movedAt)}, down for ${formatDuration(first.gap)}`;
+    detail = `, moved from ${first.from} ${formatAge(now() - first.movedAt)}, down for at most ${formatDuration(first.gap)}`;
   }
   return [el('b', {}, name), ` ${describePhase(first)}`, detail];
 }

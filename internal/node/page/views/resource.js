@@ -20,6 +20,7 @@ import {
   formatAge,
   formatCount,
   formatDuration,
+  formatGap,
   formatTime,
   pluralize,
   replaceUnderscores,
@@ -197,7 +198,7 @@ function renderHold({at, end, to, gap, gap_unknown, event}) {
     el('td', {}, renderTime(at)),
     el('th', {scope: 'row'}, renderNodeLink(to)),
     el('td', {}, formatDuration((end ?? now()) - at)),
-    el('td', {}, gap_unknown ? 'unknown' : gap != null && formatDuration(gap)),
+    el('td', {}, gap_unknown ? 'unknown' : gap != null && formatGap(gap, event)),
     el('td', {}, cause),
   );
 }

@@ -2,7 +2,7 @@
 import {readCached} from '../api.js';
 import {renderNote, renderResourceLink, renderTableHead, renderTime, viewURL} from '../components.js';
 import {el} from '../dom.js';
-import {capitalize, formatCount, formatDuration, minute} from '../format.js';
+import {capitalize, formatCount, formatDuration, formatGap, minute} from '../format.js';
 import {isUnplanned, longestGap, parseEvent} from '../model.js';
 import {compareSeverity, compileQuery} from '../search.js';
 import {chartEnd, live, state} from '../state.js';
@@ -97,7 +97,7 @@ function renderMoves(event) {
   const renderGap = ({gap, gap_unknown}) => {
     if (gap_unknown) return 'unknown';
     const width = (gap / (longestGap(event) || 1)) * 90 + 'px';
-    return gap != null && [el('i', {class: 'bar', style: {width}}), formatDuration(gap)];
+    return gap != null && [el('i', {class: 'bar', style: {width}}), formatGap(gap, event)];
   };
   const rows = moves
     .slice(0, maxMoves)
