@@ -89,8 +89,17 @@ var pollScenarios = scenarios{
 		s.expectRequest("GET /tickets?filter=updated+ge+2026-02-01&sort=updated").
 			respond(`{"value":[{"id":1,"updated":"2026-02-01"},{"id":2,"updated":"2026-03-01"}]}`)
 		s.expectRequest("GET /tickets?filter=updated+ge+2026-03-01&sort=updated").
-			respond(`{"value":[{"id":2,"updated":"2026-03-01"},{"id":1,"updated":"2026-04-01"}]}`)
-		s.expectIDs("1@2026-02-01", "2@2026-03-01", "1@2026-04-01")
+			respond(`{"value":[{"id":2,"updated":"2026-03-01"},{"id":2,"updated":"2026-03-01","n":2}]}`)
+		s.expectData(`{"id":1,"updated":"2026-02-01"}`, `{"id":2,"updated":"2026-03-01"}`, `{"id":2,"updated":"2026-03-01","n":2}`)
+	},
+	"A first cursor from another endpoint": func(s *stage) {
+		s.put("http_poll")
+		s.expectRequest("GET /me/profile").respond(`{"historyId":"7"}`)
+		s.expectRequest("GET /me/history?startHistoryId=7").respond(`{"history":[{"id":"8"}],"historyId":"8"}`)
+		s.expectRequest("GET /me/history?startHistoryId=8").respondStatus(http.StatusNotFound)
+		s.expectRequest("GET /me/profile").respond(`{"historyId":"90"}`)
+		s.expectRequest("GET /me/history?startHistoryId=90")
+		s.expectEvents("type", "drm.http_poll.item", "drm.http_poll.gap")
 	},
 	"The last hour or today's date: `${time}`": func(s *stage) {
 		began := time.Now().Truncate(time.Second)

@@ -2,6 +2,8 @@
 
 package examples_test
 
+import "github.com/gorilla/websocket"
+
 var websocketScenarios = scenarios{
 	"Subscribe to a feed": func(s *stage) {
 		s.put("websocket")
@@ -13,6 +15,14 @@ var websocketScenarios = scenarios{
 		c.hangUp()
 		s.expectSocket("/ws").expectMessage(`{"op":"subscribe","channel":"trades"}`)
 		s.expectEvents("type", "drm.websocket.gap")
+	},
+	"Binary frames and rate limits: `send_rate`": func(s *stage) {
+		s.put("websocket")
+		c := s.expectSocket("/ws")
+		c.expectMessage(`{"subscribe":"trades"}`)
+		c.expectMessage(`{"subscribe":"quotes"}`)
+		s.must(c.conn.WriteMessage(websocket.BinaryMessage, []byte(`{"price":7}`)))
+		s.expectData(`{"price":7}`)
 	},
 	"Log in with a handshake": func(s *stage) {
 		s.put("websocket")
