@@ -7,7 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/drm-cluster/drm/internal/base/certs"
 	"github.com/drm-cluster/drm/internal/base/pool"
@@ -60,7 +63,7 @@ func (t TLS) Config(host string, protos ...string) (config *tls.Config, err erro
 	if s.ServerName == "" {
 		s.ServerName = host
 	}
-	s.caPEM, err = readPEM(t.CAFile)
+	s.caPEM, err = readCA(t.CAFile)
 	if err != nil {
 		return nil, fmt.Errorf("read tls.ca_file: %w", err)
 	}
@@ -84,6 +87,36 @@ func readPEM(path string) (string, error) {
 	}
 	b, err := readFile(path, maxPEMBytes)
 	return string(b), err
+}
+
+// caFile is the contents of a CA file, and its state before it was read.
+type caFile struct {
+	path, pem string
+	info      os.FileInfo
+}
+
+// lastCA is the CA file that was read last. Thousands of connections that start together usually have the same.
+var lastCA atomic.Pointer[caFile]
+
+// readCA is readPEM, but doesn't read an unchanged file again. It doesn't keep one that has just been written, because
+// another write might get the same time.
+func readCA(path string) (string, error) {
+	if path == "" {
+		return "", nil
+	}
+	info, err := os.Stat(path)
+	if err != nil || time.Since(info.ModTime()) < 2*time.Second {
+		return readPEM(path)
+	}
+	if last := lastCA.Load(); last != nil && last.path == path && os.SameFile(last.info, info) &&
+		last.info.Size() == info.Size() && last.info.ModTime().Equal(info.ModTime()) {
+		return last.pem, nil
+	}
+	pem, err := readPEM(path)
+	if err == nil {
+		lastCA.Store(&caFile{path, pem, info})
+	}
+	return pem, err
 }
 
 // configKey holds all inputs of a tls.Config, and is its key in the cache.

@@ -29,6 +29,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
+	"github.com/drm-cluster/drm/internal/feed/tlsresume"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -168,7 +169,9 @@ func (d *Dialer) startTLS(ctx context.Context, t *Target, plain net.Conn, addr s
 	if !t.usesTLS() {
 		return plain, nil
 	}
-	limit.FindProcessor(ctx).Handshake(ctx, plain, func(plain net.Conn) { conn, err = t.TLS.Client(ctx, plain, addr) })
+	limit.FindProcessor(ctx).Handshake(ctx, plain, func(plain net.Conn) {
+		conn, err = tlsresume.Client(ctx, t.TLS, t.Network.toEgressRules(), plain, addr)
+	})
 	if cause := resources.Cause(ctx); cause != nil { // a Redis server without TLS waits for the rest of a command
 		return nil, fmt.Errorf("%w, not even to a TLS handshake; does the server speak TLS on that port?", cause)
 	}

@@ -131,6 +131,30 @@ func TestTLS(t *testing.T) {
 	}
 }
 
+// Redis resumes sessions. If it doesn't cache them, it refuses to, and is asked only once.
+func TestTLSSessions(t *testing.T) {
+	t.Parallel()
+	ca := certtest.New(t, t.TempDir())
+	ca.Leaf("redis")
+	for caching, want := range map[string]int{"yes": 0, "no": 1} {
+		s := redistest.StartTLS(t, ca.Cert("ca"), ca.Cert("redis"), ca.Key("redis"), "--tls-auth-clients", "optional", "--tls-session-caching", caching)
+		target, failures := mustTarget(t, `{"url": "rediss://`+s.TLSAddr+`", "tls": {"ca_file": "`+ca.Cert("ca")+`"}}`), 0
+		for range 6 {
+			conn, err := localDialer.Dial(t.Context(), target, ioTimeout)
+			if err == nil {
+				t.Cleanup(func() { _ = conn.Close() })
+				_, err = conn.Do("PING") // reads the session ticket
+			}
+			if err != nil {
+				failures++
+			}
+		}
+		if failures != want {
+			t.Errorf("with tls-session-caching %s, %d connections have failed, want %d", caching, failures, want)
+		}
+	}
+}
+
 // The egress guard checks dialed addresses, and the spec can restrict it further.
 func TestGuard(t *testing.T) {
 	t.Parallel()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/feed/tlsresume"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -96,8 +97,8 @@ func (s *spec) handshakeTimeoutError() error {
 type dialFunc func(ctx context.Context, n resources.Network, network, addr string) (net.Conn, error)
 
 // startTLS is the default of Runner.startTLS.
-func startTLS(ctx context.Context, settings resources.TLS, conn net.Conn, addr string) (net.Conn, error) {
-	return settings.Client(ctx, conn, addr, "http/1.1")
+func startTLS(ctx context.Context, s *spec, conn net.Conn, addr string) (net.Conn, error) {
+	return tlsresume.Client(ctx, s.TLS, s.Network, conn, addr, "http/1.1")
 }
 
 // newDialer returns a dialer with the spec's settings. It stores the connection that it opens in opened.
@@ -118,7 +119,7 @@ func (sock *socket) newDialer(subprotocols []string, opened **wireConn) *websock
 		if err != nil {
 			return nil, err
 		}
-		return sock.startTLS(ctx, sock.spec.TLS, conn, addr)
+		return sock.startTLS(ctx, sock.spec, conn, addr)
 	}
 	return &websocket.Dialer{
 		NetDialContext:    plain,

@@ -404,6 +404,20 @@ func TestTLS(t *testing.T) {
 	}
 }
 
+func TestTLSSessionIsResumed(t *testing.T) {
+	resumed := make(chan bool, 2)
+	url := serveWith(t, (*httptest.Server).StartTLS, upgradeHandler(t, func(conn *websocket.Conn, r *http.Request) {
+		resumed <- r.TLS.DidResume
+		_ = readUntilClosed(conn)
+	}))
+	for _, want := range []bool{false, true} {
+		start(t, url, `, "tls": {"insecure_skip_verify": true}`).awaitState(resources.StateConnected)
+		if got := receive(t, resumed, "nobody came"); got != want {
+			t.Errorf("resumed is %t, want %t", got, want)
+		}
+	}
+}
+
 // Certificate errors are reported with the field that would fix them.
 func TestTLSTrouble(t *testing.T) {
 	a := certtest.New(t, t.TempDir())

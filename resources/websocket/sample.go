@@ -98,7 +98,7 @@ func (c *sampleServer) dial(context.Context, resources.Network, string, string) 
 }
 
 // skipTLS is Runner.startTLS.
-func (c *sampleServer) skipTLS(_ context.Context, _ resources.TLS, conn net.Conn, _ string) (net.Conn, error) {
+func (c *sampleServer) skipTLS(_ context.Context, _ *spec, conn net.Conn, _ string) (net.Conn, error) {
 	c.scheme = "wss"
 	return conn, nil
 }

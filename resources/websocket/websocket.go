@@ -78,7 +78,7 @@ type Runner struct {
 	clients *post.Clients
 	// A sample replaces both functions. So do tests that use virtual time with dialTCP.
 	dialTCP  dialFunc
-	startTLS func(ctx context.Context, settings resources.TLS, conn net.Conn, addr string) (net.Conn, error)
+	startTLS func(ctx context.Context, s *spec, conn net.Conn, addr string) (net.Conn, error)
 
 	specs        specCache
 	writeBuffers sync.Pool // managed by the library and shared by all connections

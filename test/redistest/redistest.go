@@ -83,14 +83,14 @@ type TLSServer struct {
 
 // StartTLS runs a TLSServer until the test ends. ca, cert and key are the paths of the clients' CA, and of the server's
 // certificate and key.
-func StartTLS(t testing.TB, ca, cert, key string) *TLSServer {
+func StartTLS(t testing.TB, ca, cert, key string, args ...string) *TLSServer {
 	t.Helper()
 	addr := ports.Take(t, "127.0.0.1")
 	_, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := Start(t, "--tls-port", port, "--tls-ca-cert-file", ca, "--tls-cert-file", cert, "--tls-key-file", key)
+	s := Start(t, append(args, "--tls-port", port, "--tls-ca-cert-file", ca, "--tls-cert-file", cert, "--tls-key-file", key)...)
 	return &TLSServer{Server: s, TLSAddr: addr}
 }
 
