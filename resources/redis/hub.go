@@ -343,7 +343,7 @@ func (h *hub) serve(conn *redisconn.Conn) error {
 
 // writeLoop sends queued commands and periodic pings until quit is closed.
 func (h *hub) writeLoop(l *hubConn, quit <-chan struct{}) {
-	timer := time.NewTimer(h.nextPingDelay())
+	timer := time.NewTimer(pipeline.AlignPing(time.Duration(h.ping.Interval)))
 	defer timer.Stop()
 	for {
 		select {
@@ -352,7 +352,7 @@ func (h *hub) writeLoop(l *hubConn, quit <-chan struct{}) {
 			h.mu.Lock()
 			l.enqueue(command{verb: verbPing, at: time.Now()})
 			h.mu.Unlock()
-			timer.Reset(h.nextPingDelay())
+			timer.Reset(pipeline.AlignPing(time.Duration(h.ping.Interval)))
 		case <-quit:
 			return
 		}
@@ -377,12 +377,6 @@ func sendAll(conn *redisconn.Conn, batch []command) error {
 		}
 	}
 	return conn.Flush()
-}
-
-// nextPingDelay returns the ping interval less a jitter of up to 10%, so that nodes do not ping in lockstep.
-func (h *hub) nextPingDelay() time.Duration {
-	interval := time.Duration(h.ping.Interval)
-	return resources.Jitter(interval-interval/10, interval)
 }
 
 var (

@@ -23,12 +23,6 @@ const (
 	maxPingInterval = 24 * time.Hour
 )
 
-// nextPingDelay returns the ping interval less a jitter of up to 10%, so that connections do not ping in lockstep.
-func (s *session) nextPingDelay() time.Duration {
-	interval := s.pingInterval()
-	return resources.Jitter(interval-interval/10, interval)
-}
-
 // pingInterval returns the interval that the server requested, or else ping.interval.
 func (s *session) pingInterval() time.Duration {
 	return cmp.Or(time.Duration(s.serverInterval.Load()), time.Duration(s.spec.Ping.Interval))
@@ -78,7 +72,7 @@ func (s *session) sendPing() time.Duration {
 	if s.writeFailure.Load() != nil {
 		return 0
 	}
-	return s.nextPingDelay()
+	return pipeline.AlignPing(s.pingInterval())
 }
 
 // sendPingMessage sends ping.message. The message counts against send_rate but does not wait for it, because a ping

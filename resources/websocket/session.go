@@ -68,7 +68,7 @@ func (sock *socket) newSession(conn *websocket.Conn, transport *wireConn) *sessi
 // startAlarms starts the pings, keepalive_http and the max_lifetime timer, as far as they are configured.
 func (s *session) startAlarms() {
 	if s.spec.Ping.Type != pingNone {
-		s.pings = startAlarm(s.nextPingDelay(), s.sendPing)
+		s.pings = startAlarm(pipeline.AlignPing(s.pingInterval()), s.sendPing)
 	}
 	if s.spec.Keepalive != nil {
 		s.keepalive = s.startKeepalive()

@@ -1,15 +1,5 @@
 package pipeline
 
-import "time"
-
-// AlignWrite returns the delay before a place that has changed now is stored, if at most one write is allowed in each
-// interval. The delay is at most interval, and ends at a multiple of a quarter of it, so that the feeds of a node share
-// their requests to etcd: with 1 s, changes at 7.03 s and 7.21 s are both written at 8 s.
-func AlignWrite(interval time.Duration) time.Duration {
-	now := time.Now()
-	return now.Add(interval).Truncate(interval / 4).Sub(now)
-}
-
 // maxCheckpoints bounds the memory of Checkpoints while the sink is blocked. Beyond it, the newest checkpoint replaces
 // its predecessor, which only repeats more messages after a crash.
 const maxCheckpoints = 1024
