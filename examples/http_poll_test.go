@@ -16,7 +16,8 @@ import (
 )
 
 // All of more than 1,000 issues arrive, and later polls request only the updates. GitHub pages long lists by the
-// parameter "after" in its Link header, and "since" may exclude the very second that it names.
+// parameter "after" in its Link header, and "since" may exclude the very second that it names. Its times are whole
+// seconds, so an issue can change while updated_at stays.
 func TestGitHub(t *testing.T) {
 	long.SkipUnlessLong(t)
 	const existing, pullRequest = 1150, 1
@@ -43,6 +44,9 @@ func TestGitHub(t *testing.T) {
 				break
 			}
 			issue := map[string]any{"id": 1<<53 + n, "number": n, "updated_at": time.Unix(min(n, existing), 0).UTC()}
+			if n == existing && !since.IsZero() {
+				issue["state"] = "closed"
+			}
 			if n == pullRequest {
 				issue["pull_request"] = struct{}{}
 			}
@@ -52,14 +56,15 @@ func TestGitHub(t *testing.T) {
 	}))
 	t.Cleanup(site.Close)
 	w := startCluster(t, "http_poll/github.json", "https://api.github.com", site.URL, `"1m"`, `"1s"`)
-	expect := func(n int64) {
-		want := fmt.Sprintf("%d-%s", 1<<53+n, time.Unix(min(n, existing), 0).UTC().Format(time.RFC3339))
-		if event, _ := w.nextEvent(); event["id"] != want {
-			t.Fatalf("received %v; want %s", event, want)
+	expect := func(n int64, state any) {
+		event, _ := w.nextEvent()
+		if data, _ := event["data"].(map[string]any); data["number"] != float64(n) || data["state"] != state {
+			t.Fatalf("received %v; want issue %d with the state %v", event, n, state)
 		}
 	}
 	for n := int64(existing); n > pullRequest; n-- {
-		expect(n)
+		expect(n, nil)
 	}
-	expect(existing + 1)
+	expect(existing+1, nil)
+	expect(existing, "closed")
 }
