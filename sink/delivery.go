@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -79,7 +80,7 @@ func (d *delivery[T]) startLagTimer() {
 		d.lagTimer.Reset(d.lagAt.Sub(now))
 		return
 	}
-	d.lagTimer = time.AfterFunc(d.lagAt.Sub(now), func() {
+	d.lagTimer = limit.AfterFunc(d.held, d.lagAt.Sub(now), func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if d.heldCount > 0 && !time.Now().Before(d.lagAt) {

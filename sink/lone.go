@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 // A slow feed has one message at a time. A goroutine and a system call for each would cost more than reading it. So a
@@ -53,7 +55,7 @@ func (b *Buffer[T]) sendLone(group *writeGroup, e *element[T]) {
 	l.ctx, l.target, l.message = b.openSendContext(), b.Sink.target, b.owner.Origin()
 	b.fillMessage(&l.message, &l.element)
 	l.finish = func(err error) { b.finishLone(l, err) }
-	l.lagTimer = time.AfterFunc(b.MaxWait(), func() {
+	l.lagTimer = limit.AfterFunc(b.held, b.MaxWait(), func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.setFlag(&b.lagging, b.lagging || b.lone == l)

@@ -8,6 +8,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/stall"
 )
 
@@ -45,7 +46,7 @@ type outage struct {
 // openOutage returns b.outage, which it begins if there is none. The caller holds b.mu.
 func (b *Buffer[T]) openOutage() *outage {
 	if b.outage == nil {
-		b.outage = &outage{timer: time.AfterFunc(outageCheckInterval, b.checkOutage)}
+		b.outage = &outage{timer: limit.AfterFunc(b.held, outageCheckInterval, b.checkOutage)}
 	}
 	return b.outage
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/lazy"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/relink"
@@ -153,7 +154,7 @@ func (c *connection) open() error {
 	case hasCursor:
 		c.gap = nil
 	default:
-		c.gapTimer = time.AfterFunc(pipeline.QuietWait, c.endQuietGap)
+		c.gapTimer = limit.AfterFunc(c.out.store.held, pipeline.QuietWait, c.endQuietGap)
 	}
 	return c.out.deliverAndRecord(*record)
 }
@@ -346,7 +347,7 @@ func (c *connection) commit() error {
 	store.setRecord(now)
 	store.unsaved = store.unsaved || was != is || moved
 	if store.unsaved && c.saveTimer == nil {
-		c.saveTimer = time.AfterFunc(pipeline.AlignWrite(saveInterval), func() {
+		c.saveTimer = limit.AfterFunc(c.out.store.held, pipeline.AlignWrite(saveInterval), func() {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.savePosition()

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources"
@@ -48,6 +49,7 @@ func (l *Loop) awaitPoll() error {
 		case <-l.ctx.Done():
 			return resources.Cause(l.ctx)
 		case <-timer.C:
+			limit.PaceStep(l.ctx)
 			return nil
 		case <-l.triggers.asked:
 		}

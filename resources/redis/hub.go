@@ -297,7 +297,7 @@ func (h *hub) connect(ctx context.Context) *pipeline.Failure {
 	return runConnection(ctx, &h.connector, &h.target, h.limit, h.dial, func(conn *redisconn.Conn) error {
 		defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 		h.connector.ShowConnected("address", conn.Addr)
-		return fmt.Errorf("connection lost: %w", h.serve(conn))
+		return fmt.Errorf("connection lost: %w", h.serve(ctx, conn))
 	})
 }
 
@@ -317,7 +317,7 @@ func (h *hub) dial(ctx context.Context) (*redisconn.Conn, error) {
 }
 
 // serve subscribes to all topics on conn and reads until the connection ends.
-func (h *hub) serve(conn *redisconn.Conn) error {
+func (h *hub) serve(ctx context.Context, conn *redisconn.Conn) error {
 	l := &hubConn{conn: conn, wake: make(chan struct{}, 1), unsubscribing: map[topic]int{}, openedAt: time.Now()}
 	h.mu.Lock()
 	h.link, h.pingedAt = l, l.openedAt // nothing is subscribed yet
@@ -326,12 +326,12 @@ func (h *hub) serve(conn *redisconn.Conn) error {
 		l.enqueue(command{verb: verbSubscribe, topic: topic})
 	}
 	h.mu.Unlock()
-	quit := make(chan struct{})
+	ctx, quit := context.WithCancel(ctx)
 	var writing sync.WaitGroup
-	writing.Go(func() { h.writeLoop(l, quit) })
+	writing.Go(func() { h.writeLoop(ctx, l) })
 	err := h.readLoop(l)
 	_ = conn.Close() // unblock the write loop
-	close(quit)
+	quit()
 	writing.Wait()
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -341,19 +341,20 @@ func (h *hub) serve(conn *redisconn.Conn) error {
 	return err
 }
 
-// writeLoop sends queued commands and periodic pings until quit is closed.
-func (h *hub) writeLoop(l *hubConn, quit <-chan struct{}) {
+// writeLoop sends queued commands and periodic pings until ctx ends.
+func (h *hub) writeLoop(ctx context.Context, l *hubConn) {
 	timer := time.NewTimer(pipeline.AlignPing(time.Duration(h.ping.Interval)))
 	defer timer.Stop()
 	for {
 		select {
 		case <-l.wake:
 		case <-timer.C:
+			limit.PaceStep(ctx)
 			h.mu.Lock()
 			l.enqueue(command{verb: verbPing, at: time.Now()})
 			h.mu.Unlock()
 			timer.Reset(pipeline.AlignPing(time.Duration(h.ping.Interval)))
-		case <-quit:
+		case <-ctx.Done():
 			return
 		}
 		h.mu.Lock()

@@ -138,6 +138,7 @@ func runConnection(ctx context.Context, c *pipeline.Connector, t *redisconn.Targ
 		return cause
 	}
 	defer conn.Close()
+	conn.TakeTurns(ctx)
 	c.CountAttempt(server, nil)
 	since := time.Now()
 	cause = pipeline.ClassifyError(use(conn))

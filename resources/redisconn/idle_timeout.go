@@ -1,8 +1,13 @@
 package redisconn
 
 import (
+	"context"
+	"errors"
 	"net"
+	"os"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 // idleTimeoutConn turns a read deadline into an idle timeout, because a whole reply may take long over a slow link. Any
@@ -10,6 +15,9 @@ import (
 type idleTimeoutConn struct {
 	net.Conn
 	timeout time.Duration // 0 means none
+
+	ctx   context.Context // nil unless Conn.TakeTurns was called
+	pacer limit.Pacer
 }
 
 // SetReadDeadline implements net.Conn.
@@ -24,6 +32,14 @@ func (c *idleTimeoutConn) SetReadDeadline(t time.Time) error {
 // Read implements net.Conn.
 func (c *idleTimeoutConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	for overtimes := 0; c.ctx != nil; overtimes++ {
+		isLate := n == 0 && errors.Is(err, os.ErrDeadlineExceeded) && limit.FindCPU(c.ctx).IsOverloaded()
+		c.pacer.Pace(c.ctx) // behind the ping, if that still waits for its turn
+		if !isLate || overtimes == limit.MaxOvertimes || c.Conn.SetReadDeadline(time.Now().Add(limit.Overtime)) != nil {
+			break
+		}
+		n, err = c.Conn.Read(b)
+	}
 	if n > 0 && c.timeout > 0 {
 		_ = c.Conn.SetReadDeadline(time.Now().Add(c.timeout)) // if this fails, so does the next read
 	}

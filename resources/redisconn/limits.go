@@ -34,7 +34,7 @@ var defaultLimits = Limits{String: 1 << 20, Reply: 4 << 20}
 // limitConn enforces Limits on the RESP2 stream before the client library parses it, because the library allocates
 // whatever length the server announces.
 type limitConn struct {
-	net.Conn
+	*idleTimeoutConn
 	plain  net.Conn // the connection underneath TLS
 	in     *bufio.Reader
 	limits atomic.Pointer[Limits]
@@ -50,8 +50,8 @@ type limitConn struct {
 }
 
 func newLimitConn(c, plain net.Conn) *limitConn {
-	c = &idleTimeoutConn{Conn: c}
-	w := &limitConn{Conn: c, plain: plain, in: bufio.NewReaderSize(c, readBufferSize)}
+	idle := &idleTimeoutConn{Conn: c}
+	w := &limitConn{idleTimeoutConn: idle, plain: plain, in: bufio.NewReaderSize(idle, readBufferSize)}
 	w.limits.Store(&defaultLimits)
 	return w
 }

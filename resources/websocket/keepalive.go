@@ -13,6 +13,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -63,6 +64,7 @@ func (s *session) chooseLifetime() time.Duration {
 
 // sendPing is the ping alarm's callback. It returns the delay until the next ping, or 0 after a write error.
 func (s *session) sendPing() time.Duration {
+	s.transport.pingedAfter.CompareAndSwap(0, int64(time.Since(s.openedAt)))
 	if s.spec.Ping.Type == pingMessage {
 		s.sendPingMessage()
 	} else {
@@ -121,7 +123,7 @@ func (s *session) startKeepalive() *keepalive {
 	if s.spec.URLFrom != nil && !s.resumed {
 		first = k.nextInterval()
 	}
-	k.alarm = startAlarm(first, func() time.Duration { return k.sendRequest(ctx) })
+	k.alarm = startAlarm(ctx, first, func() time.Duration { return k.sendRequest(ctx) })
 	return k
 }
 
@@ -182,13 +184,13 @@ type alarm struct {
 	active  sync.WaitGroup // counts a pending timer or its running function
 }
 
-// startAlarm returns an alarm that first calls callback after d.
-func startAlarm(d time.Duration, callback func() time.Duration) *alarm {
+// startAlarm returns an alarm that first calls callback after d. Each call waits for its turn at the CPU while ctx lasts.
+func startAlarm(ctx context.Context, d time.Duration, callback func() time.Duration) *alarm {
 	a := &alarm{callback: callback}
 	a.active.Add(1)
 	a.mu.Lock() // fire must not run before a.timer is set
 	defer a.mu.Unlock()
-	a.timer = time.AfterFunc(d, a.fire)
+	a.timer = limit.AfterFunc(ctx, d, a.fire)
 	return a
 }
 

@@ -52,6 +52,30 @@ func TestPongsKeepItOpen(t *testing.T) {
 	})
 }
 
+// ping.timeout begins when the ping leaves, which may be late on a node that lacks CPU time.
+func TestLatePingIsNoSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dial := serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) {
+			conn.SetPingHandler(func(string) error { return nil })
+			_ = readUntilClosed(conn)
+		})
+		h := startInMemory(t, dial, `, "ping": {"interval": "20s", "timeout": "10s"}`, nil)
+		h.awaitState(resources.StateConnected)
+		synctest.Wait()
+		began := time.Now()
+		for _, sock := range h.runner.sockets {
+			sock.live.Load().pings.timer.Reset(65 * time.Second)
+		}
+		time.Sleep(74 * time.Second)
+		if len(h.conditions) > 0 {
+			t.Fatalf("reported %v before the ping had its timeout", <-h.conditions)
+		}
+		if h.awaitError(resources.StateSilent, "ping.timeout"); time.Since(began) != 75*time.Second {
+			t.Errorf("silent after %s, want 75 s", time.Since(began))
+		}
+	})
+}
+
 // Pings of type message are sent as messages, and their pongs do not reach the sink.
 func TestMessagePings(t *testing.T) {
 	t.Parallel()

@@ -153,14 +153,19 @@ func (s *session) handlePing(payload string) error {
 }
 
 // readDeadline returns the deadline for the next byte. Time spent waiting for a slow sink does not count against the
-// server.
-func (s *session) readDeadline() time.Time {
+// server, and ping.timeout begins when the ping has left.
+func (s *session) readDeadline(time.Time) time.Time {
 	if !s.stepDeadline.IsZero() {
 		return s.stepDeadline
 	}
 	var deadline time.Time
 	if s.spec.Ping.Type != pingNone {
-		deadline = times.Later(s.transport.watermark.ReadAt, s.waitingSince).Add(s.pingInterval() + time.Duration(s.spec.Ping.Timeout))
+		pingedAt := time.Now()
+		if after := s.transport.pingedAfter.Load(); after != 0 {
+			pingedAt = s.openedAt.Add(time.Duration(after))
+		}
+		dueAt := times.Later(s.transport.watermark.ReadAt, s.waitingSince).Add(s.pingInterval())
+		deadline = times.Later(dueAt, pingedAt).Add(time.Duration(s.spec.Ping.Timeout))
 	}
 	if idle := time.Duration(s.spec.IdleTimeout); idle > 0 {
 		if idleDeadline := times.Later(s.heardAt, s.waitingSince).Add(idle); deadline.IsZero() || idleDeadline.Before(deadline) {

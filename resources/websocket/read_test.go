@@ -332,7 +332,7 @@ func TestRenewalsAreSpread(t *testing.T) {
 		renewed := make(chan time.Duration, 1000)
 		for range 1000 {
 			session := &session{socket: &socket{spec: &s}}
-			alarm := startAlarm(session.chooseLifetime(), func() time.Duration { renewed <- time.Since(began); return 0 })
+			alarm := startAlarm(t.Context(), session.chooseLifetime(), func() time.Duration { renewed <- time.Since(began); return 0 })
 			defer alarm.stop()
 		}
 		var at []time.Duration

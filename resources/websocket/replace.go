@@ -58,7 +58,7 @@ func (s *session) drainAndClose() {
 	defer s.close()
 	defer s.acks.AwaitEmpty(s.ctx, timeouts.SinkFlush.Duration())
 	s.transport.limitReading(greetingTimeout)
-	s.transport.getDeadline = func() time.Time { return time.Now().Add(oldConnQuietTimeout) }
+	s.transport.getDeadline = func(began time.Time) time.Time { return began.Add(oldConnQuietTimeout) }
 	for {
 		m, err := s.readMessage()
 		if err != nil {

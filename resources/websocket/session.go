@@ -56,7 +56,7 @@ type session struct {
 func (sock *socket) newSession(conn *websocket.Conn, transport *wireConn) *session {
 	now := time.Now()
 	s := &session{socket: sock, conn: conn, transport: transport, openedAt: now, heardAt: now, waitingSince: now}
-	transport.getDeadline = s.readDeadline
+	transport.getDeadline, transport.feed = s.readDeadline, sock.feed
 	if sock.spec.Resume == nil { // with resume, oversized messages are skipped instead
 		conn.SetReadLimit(int64(sock.spec.MaxMessageSize))
 	}
@@ -68,13 +68,13 @@ func (sock *socket) newSession(conn *websocket.Conn, transport *wireConn) *sessi
 // startAlarms starts the pings, keepalive_http and the max_lifetime timer, as far as they are configured.
 func (s *session) startAlarms() {
 	if s.spec.Ping.Type != pingNone {
-		s.pings = startAlarm(pipeline.AlignPing(s.pingInterval()), s.sendPing)
+		s.pings = startAlarm(s.ctx, pipeline.AlignPing(s.pingInterval()), s.sendPing)
 	}
 	if s.spec.Keepalive != nil {
 		s.keepalive = s.startKeepalive()
 	}
 	if s.spec.MaxLifetime > 0 {
-		s.renewal = startAlarm(s.chooseLifetime(), s.renew)
+		s.renewal = startAlarm(s.ctx, s.chooseLifetime(), s.renew)
 	}
 }
 

@@ -3,6 +3,8 @@ package websocket
 import (
 	"errors"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 // A session has tasks beside reading: messages that wait for send_rate, subscriptions to send again, and the gap that
@@ -33,7 +35,7 @@ func (s *session) runTasks() error {
 	switch {
 	case at.IsZero():
 	case s.taskTimer == nil:
-		s.taskTimer = time.AfterFunc(time.Until(at), func() {
+		s.taskTimer = limit.AfterFunc(s.ctx, time.Until(at), func() {
 			if err := s.runDueTasks(); err != nil {
 				s.abort(s.classifyError(err))
 			}

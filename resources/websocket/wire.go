@@ -5,9 +5,11 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 )
 
@@ -25,12 +27,15 @@ var (
 )
 
 // wireConn is the reading side of a fencedConn. It applies the session's deadline to each read, and records how far
-// reading has caught up with the server. Only the reading goroutine uses its fields.
+// reading has caught up with the server. Only the reading goroutine uses its fields, except pingedAfter.
 type wireConn struct {
 	*fencedConn
-	socket      io.Reader        // see newSocketReader
-	handshake   *wireHandshake   // nil once the handshake has ended
-	getDeadline func() time.Time // nil during the handshake
+	socket      io.Reader                       // see newSocketReader
+	handshake   *wireHandshake                  // nil once the handshake has ended
+	getDeadline func(began time.Time) time.Time // of a read; nil during the handshake
+	feed        *pipeline.Feed                  // the same
+	// pingedAfter is the session's age at its first ping since data has arrived, or 0.
+	pingedAfter atomic.Int64
 
 	watermark pipeline.Watermark
 	inMessage bool             // the session has read only a part of a message
@@ -99,31 +104,40 @@ func (c *wireConn) readHandshake(b []byte) (n int, err error) {
 	return n, err
 }
 
-// readSocket waits for data until the session's deadline.
+// readSocket waits for data until the session's deadline, and then for its turn at the CPU.
 func (c *wireConn) readSocket(b []byte) (int, error) {
-	if err := c.SetReadDeadline(c.getDeadline()); err != nil {
+	began := time.Now()
+	deadline := c.getDeadline(began)
+	if err := c.SetReadDeadline(deadline); err != nil {
 		return 0, err
 	}
-	began := time.Now()
 	n, err := c.socket.Read(b)
 	if err != nil {
-		n, err = c.readInOvertime(b, n, err)
+		n, err = c.readInOvertime(b, began, deadline, n, err)
 	}
 	c.watermark.RecordRead(began, time.Now(), n > 0, c.inMessage)
 	if n > 0 {
 		c.busy = n == len(b)
+		c.feed.Pace()
+		c.pingedAfter.Store(0)
 	}
 	return n, err
 }
 
-// A read that times out on an overloaded node gets overtime, up to maxOvertimes times.
-const overtime, maxOvertimes = 5 * time.Second, 12
-
-// readInOvertime returns the result of a read, after repeating the read while it times out on an overloaded node. That
-// node's own ping may have been late, and a reconnect would add to its load.
-func (c *wireConn) readInOvertime(b []byte, n int, err error) (int, error) {
-	for range maxOvertimes {
-		if n > 0 || !isTimeout(err) || !limit.FindCPU(c.ctx).IsOverloaded() || c.SetReadDeadline(time.Now().Add(overtime)) != nil {
+// readInOvertime returns the result of a read, after repeating the read while it times out on an overloaded node, or a
+// late ping has postponed its deadline.
+func (c *wireConn) readInOvertime(b []byte, began, deadline time.Time, n int, err error) (int, error) {
+	for range limit.MaxOvertimes {
+		if n > 0 || !isTimeout(err) || time.Now().Before(deadline) { // the fence may end a read early
+			break
+		}
+		isOverloaded := limit.FindCPU(c.ctx).IsOverloaded()
+		c.feed.Pace() // behind the ping, if that still waits for its turn
+		now := time.Now()
+		if deadline = c.getDeadline(began); isOverloaded {
+			deadline = times.Later(deadline, now.Add(limit.Overtime))
+		}
+		if !deadline.After(now) || c.SetReadDeadline(deadline) != nil {
 			break
 		}
 		n, err = c.socket.Read(b)

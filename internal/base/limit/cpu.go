@@ -29,6 +29,10 @@ const (
 	heldStartInterval = time.Second
 )
 
+// A read that times out on an overloaded node gets Overtime, up to MaxOvertimes times. Its data may have arrived
+// unnoticed, and a reconnect would add to the load.
+const Overtime, MaxOvertimes = 5 * time.Second, 12
+
 // CPU knows whether a node lacks CPU time, from how long work waits in the process's run queue and for its Pacers. A
 // node has one, across its terms. It is safe for concurrent use. A nil *CPU lacks nothing.
 type CPU struct {
@@ -69,8 +73,11 @@ func NewCPU(countLate func() uint64) *CPU {
 	return c
 }
 
-// CountLateGoroutines returns how often a runnable goroutine of this process has waited for LongCPUWait. The runtime
-// measures one wait in eight.
+// lateAtTurnstiles counts the readings that have found an occasional caller waiting for LongCPUWait.
+var lateAtTurnstiles atomic.Uint64
+
+// CountLateGoroutines returns how often a goroutine of this process has waited for LongCPUWait, in the run queue or at a
+// turnstile. The runtime measures one wait in eight.
 func CountLateGoroutines() (n uint64) {
 	sample := []metrics.Sample{{Name: "/sched/latencies:seconds"}}
 	metrics.Read(sample)
@@ -80,7 +87,7 @@ func CountLateGoroutines() (n uint64) {
 			n += count
 		}
 	}
-	return n
+	return n + lateAtTurnstiles.Load()
 }
 
 // Bind returns a child of ctx in which FindCPU finds c, also after WithBrake.
@@ -108,6 +115,9 @@ func (c *CPU) takeReading() (now int64) {
 	}
 	defer c.reading.Unlock()
 	occasional, busy := c.turnstile.measureWaits()
+	if occasional >= LongCPUWait {
+		lateAtTurnstiles.Add(1)
+	}
 	isOverloaded := c.findLateGoroutines(now) || occasional >= LongCPUWait
 	if isOverloaded {
 		c.overloadedUntil.Store(now + int64(shortageLength))

@@ -18,6 +18,9 @@ import (
 //
 // After each round, the turnstile lets all other runnable goroutines go first. However many wait in it, they delay the
 // rest of the process no more than one busy goroutine for each core would.
+//
+// Whatever is woken for a resource, by the network or a timer, passes before it allocates. During a garbage collection,
+// its first allocation must help the collector, which costs more than a message, and happens in the run queue.
 const (
 	// yieldInterval is how often a caller of Pace yields, to measure the run queue. The node is congested if that takes
 	// longer than the interval, and until the turnstile is empty.
@@ -61,6 +64,14 @@ func (p *Pacer) Pace(ctx context.Context) {
 func PaceStep(ctx context.Context) {
 	p := NewPacer(ctx)
 	p.Pace(ctx)
+}
+
+// AfterFunc is time.AfterFunc for a timer that every resource may have. It calls PaceStep before f.
+func AfterFunc(ctx context.Context, d time.Duration, f func()) *time.Timer {
+	return time.AfterFunc(d, func() {
+		PaceStep(ctx)
+		f()
+	})
 }
 
 // CallAfter is time.AfterFunc for a short limit on work that may be waiting for the CPU, such as the last delivery of a

@@ -121,6 +121,21 @@ func TestOccasionalCallersStarveNoBusyRun(t *testing.T) {
 	})
 }
 
+// A timer waits for its turn, and the garbage collector's tuning learns of that wait.
+func TestAfterFuncWaitsForTheCPU(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, began, called, late := NewCPU(nil), time.Now(), make(chan struct{}), lateAtTurnstiles.Load()
+		time.AfterFunc(time.Minute, blockTurnstile(c))
+		AfterFunc(c.Bind(t.Context()), time.Second, func() { close(called) })
+		if time.Sleep(2 * time.Second); !c.IsOverloaded() || lateAtTurnstiles.Load() == late {
+			t.Error("want the wait to count as an overload, got none")
+		}
+		if <-called; time.Since(began) != time.Minute {
+			t.Errorf("want a call after a minute, got one after %s", time.Since(began))
+		}
+	})
+}
+
 // The limit of CallAfter is exact on an idle node, and doesn't expire while the work that it limits waits for its turn.
 func TestCallAfterWaitsForTheCPU(t *testing.T) {
 	for _, blockedFor := range []time.Duration{0, time.Minute} {

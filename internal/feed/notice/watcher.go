@@ -124,7 +124,7 @@ func (w *Watcher) SetLoss(lost int, reason error) {
 	case lost > 0:
 		w.loss = Data{Since: cmp.Or(w.loss.Since, time.Now().UTC()), Reason: formatReason(reason), Lost: lost}
 		if was == 0 {
-			w.lossTimer = time.AfterFunc(lossDelay, func() {
+			w.lossTimer = limit.AfterFunc(w.ctx, lossDelay, func() {
 				w.mu.Lock()
 				defer w.mu.Unlock()
 				w.publishLoss()
@@ -220,7 +220,7 @@ func (w *Watcher) scheduleNotice() {
 	}
 	switch wait := time.Until(due); {
 	case wait > 0:
-		w.timer = time.AfterFunc(wait, func() {
+		w.timer = limit.AfterFunc(w.ctx, wait, func() {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			w.scheduleNotice()

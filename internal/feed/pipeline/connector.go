@@ -91,6 +91,7 @@ func (c *Connector) Run(ctx context.Context, connect func() *Failure) error {
 		if err := resources.Wait(ctx, time.Until(condition.NextTry)); err != nil {
 			return err
 		}
+		limit.PaceStep(ctx)
 	}
 }
 

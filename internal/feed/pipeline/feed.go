@@ -123,7 +123,7 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	f.observer, f.pacer = observer, limit.NewPacer(ctx)
 	f.SetReplays(config.Replays)
 	f.Gauge.meter, f.Gauge.kind = &k.Meter, c.Key.Kind
-	f.status.publish, f.status.secrets = c.Report, f.Tokens.Secrets
+	f.status.ctx, f.status.publish, f.status.secrets = ctx, c.Report, f.Tokens.Secrets
 	c.Report = f.status.setCondition
 	f.status.notices = k.Notices.Watch(ctx, &c, config.Notify)
 	f.status.report = c.Report
@@ -164,9 +164,12 @@ func (f *Feed) Close(result error) error {
 	return result
 }
 
+// Pace waits for the feed's turn at the CPU if the node is congested. A reader calls it as soon as data has woken it.
+func (f *Feed) Pace() { f.pacer.Pace(f.ctx) }
+
 // CountMessage counts a message from the source. On a congested node, it first waits for the feed's turn at the CPU.
 func (f *Feed) CountMessage() {
-	f.pacer.Pace(f.ctx)
+	f.Pace()
 	f.kind.Meter.Receive(f.key.Kind)
 	f.kind.Meter.Rates.Count(f.key, rates.Messages, 1)
 }

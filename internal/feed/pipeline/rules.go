@@ -76,7 +76,7 @@ func (r *ItemRules[E]) ApplyToItems(f *Feed, to []Item, m Item, value any, env E
 	b, original := Batch{items: to, since: m.Since}, &resources.Original{Raw: m.Data, Value: value}
 	var kept []any // the values of b.items
 	for n, value := range list {
-		f.pacer.Pace(f.ctx)
+		f.Pace()
 		i := Item{Type: m.Type, Subject: m.Subject, Since: m.Since}
 		if m.ID != "" {
 			i.ID = m.ID + "-" + strconv.Itoa(n)

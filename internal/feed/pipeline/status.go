@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
@@ -24,6 +26,7 @@ const (
 
 // status adds recent losses and warnings to the conditions of a run. Buffer.mu is locked before mu.
 type status struct {
+	ctx     context.Context         // of the run
 	report  func(cluster.Condition) // passes a condition to notices and setCondition
 	publish func(cluster.Condition) // Claim.Report
 	notices *notice.Watcher
@@ -119,7 +122,7 @@ func (s *status) addTrouble(n int, err error) (first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.trouble == nil {
-		s.trouble = &trouble{timer: time.AfterFunc(troubleDuration, s.refreshLater)}
+		s.trouble = &trouble{timer: limit.AfterFunc(s.ctx, troubleDuration, s.refreshLater)}
 	}
 	t, now := s.trouble, time.Now()
 	series := &t.warning

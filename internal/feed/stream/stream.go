@@ -206,6 +206,9 @@ func (s *Stream) Read(body io.Reader, limits Limits, abort func(), deliver func(
 		began := time.Now()
 		chunk, readErr := in.readChunk()
 		s.Watermark.RecordRead(began, time.Now(), len(chunk) > 0, p.line != nil || p.next.Data != nil)
+		if s.Feed != nil {
+			s.Feed.Pace()
+		}
 		events, parseErr := p.parseChunk(chunk)
 		if errors.Is(readErr, ErrClosed) && !p.sse && resources.IsJSON(p.line) {
 			events = p.parseLine(events, p.line) // the last line needs no line end
