@@ -129,7 +129,7 @@ volumes:
   etcd-3:
 
 configs:
-  # Permissions for the HTTP API. Nodes use the last line to forward messages to each other. See docs/api.md.
+  # Permissions for the HTTP API. Nodes use the last line to forward messages to each other. See docs/security.md.
   access:
     content: |
       anonymous read

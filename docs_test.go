@@ -24,7 +24,10 @@ func TestManualSnippetsAreExamples(t *testing.T) {
 			}
 		}
 	}
-	for _, page := range []string{"README.md", "docs/library.md", "docs/from-distributed-resource-manager.md"} {
+	code.WriteString(readNormalized(t, "examples/follow/main_test.go"))
+	for _, page := range []string{
+		"README.md", "docs/library.md", "docs/tenants.md", "docs/events.md", "docs/reference/from-distributed-resource-manager.md",
+	} {
 		shown := goBlock.FindAllStringSubmatch(readNormalized(t, page), -1)
 		if len(shown) == 0 {
 			t.Errorf("%s shows no Go", page)
@@ -33,6 +36,23 @@ func TestManualSnippetsAreExamples(t *testing.T) {
 			if !strings.Contains(code.String(), block[1]) {
 				t.Errorf("%s shows code that is in no example:\n%s", page, block[1])
 			}
+		}
+	}
+}
+
+// The library's page shows its program and that program's test in full, so a reader copies what is tested.
+func TestLibraryPageShowsTheWholeProgram(t *testing.T) {
+	page, err := os.ReadFile("docs/library.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, file := range []string{"examples/follow/main.go", "examples/follow/main_test.go"} {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(string(page), "```go\n"+string(source)+"```\n") {
+			t.Errorf("docs/library.md has no block with the exact text of %s", file)
 		}
 	}
 }

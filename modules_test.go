@@ -68,7 +68,7 @@ func TestUserGoSumIsSmall(t *testing.T) {
 	}
 }
 
-// createUserModule writes a module with the program of docs/library.md and a test that imports drmtest.
+// createUserModule writes a module with the README's program and a test that imports drmtest.
 func createUserModule(t *testing.T) (dir string) {
 	t.Helper()
 	root, err := os.Getwd()

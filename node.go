@@ -59,7 +59,7 @@ func (n *Node) Close() error {
 	return n.core().Close()
 }
 
-// Handler returns the HTTP handler for the node's health checks, metrics, API and web page, which docs/api.md
+// Handler returns the HTTP handler for the node's health checks, metrics, API and web page, which docs/reference/api.md
 // describes. It may be served before Run. Without Options.Access, serve it only on loopback or a private network.
 func (n *Node) Handler() http.Handler { return n.core().Handler() }
 

@@ -93,8 +93,8 @@ type Options struct {
 	Environment string
 }
 
-// Access is the access control of a node's HTTP API, as docs/api.md describes it for the flags of drm run. The files
-// are read again when they change, and no spec may read them.
+// Access is the access control of a node's HTTP API, as docs/security.md describes it for the flags of drm run. The
+// files are read again when they change, and no spec may read them.
 type Access struct {
 	// File has lines of NAME PERMISSIONS TOKEN, with the permissions read, publish, operate and put (--access-file).
 	// Without the file, no client has put.

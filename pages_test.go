@@ -76,15 +76,20 @@ func TestPagesNamedInSourcesResolve(t *testing.T) {
 	}
 }
 
-// releasedLinks has the pages and anchors that releases 0.1 to 0.4 print or ship. Installed programs and alert rules
+// releasedLinks has the pages and anchors that releases 0.1 to 0.6 print or ship. Installed programs and alert rules
 // link to the main branch, so a section that moves must leave its anchor behind, with a link to the new place.
 var releasedLinks = map[string]string{
 	"docs/api.md":        "",
-	"docs/etcd.md":       "",
+	"docs/cli.md":        "",
+	"docs/etcd.md":       "defragmentation",
 	"docs/kubernetes.md": "",
 	"docs/library.md":    "",
 	"docs/metrics.md":    "",
-	"docs/operations.md": "",
+	"docs/operations.md": "sizing",
+	"docs/platform.md":   "",
+	"docs/samples.md":    "",
+	"docs/schedules.md":  "",
+	"docs/words.md":      "",
 	"docs/runbooks.md": `
 		drmallnodesgone drmbackloggrows drmcertificatecritical drmcertificateexpiring drmdeadletters
 		drmdeliveriesindoubt drmetcdalarm drmetcdcertificatecritical drmetcdcertificateexpiring drmetcdnearlyfull

@@ -9,7 +9,7 @@ import (
 )
 
 func TestEachAlertLinksToItsRunbook(t *testing.T) {
-	const page = "docs/runbooks.md"
+	const page = "docs/reference/runbooks.md"
 	text, err := os.ReadFile("deploy/prometheus/rules.yml")
 	if err != nil {
 		t.Fatal(err)

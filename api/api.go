@@ -119,12 +119,12 @@ type AccessOptions = server.AccessOptions
 
 // Caller is an HTTP client that calls nodes with its credentials.
 //
-// Deprecated: Use an http.Client, as docs/api.md describes.
+// Deprecated: Use an http.Client, as docs/reference/api.md describes.
 type Caller = server.Caller
 
 // NewCaller returns a Caller with the settings of c.
 //
-// Deprecated: Use an http.Client, as docs/api.md describes.
+// Deprecated: Use an http.Client, as docs/reference/api.md describes.
 func NewCaller(c Caller) *Caller { return server.NewCaller(c) }
 
 // OpenAccess validates o and loads the files that it names.

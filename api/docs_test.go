@@ -14,10 +14,10 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Every route has a heading in docs/api.md with a curl example below it, and every such heading belongs to a served
-// route.
+// Every route has a heading in docs/reference/api.md with a curl example below it, and every such heading belongs to a
+// served route.
 func TestDocumentation(t *testing.T) {
-	text, err := os.ReadFile("../docs/api.md")
+	text, err := os.ReadFile("../docs/reference/api.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,17 +38,18 @@ func TestDocumentation(t *testing.T) {
 		example := strings.NewReplacer("{kind}/{id}/retry", "websocket/ticker/retry", "{kind}/{id}/explain", "websocket/ticker/explain", "{node}", "a", "{kind}/{id}/send", "websocket/ticker/send",
 			"{kind}/{id}/tail", "websocket/ticker/tail", "{kind}/{id}/restart", "websocket/ticker/restart",
 			"{kind}/{id}/pause", "websocket/ticker/pause", "{kind}/{id}/resume", "websocket/ticker/resume",
+			"{kind}/{id}/trigger", "http_poll/orders/trigger",
 			"{kind}/{id}/", "webhook/shop/", "history/{id}", "history/48100", "{kind}", "websocket", "{id}", "ticker",
 			"{topic}", "orders", "{name}", "backup", "{event...}", "orders/o-2").Replace(path)
 		switch {
 		case !found:
-			t.Errorf("docs/api.md has no heading with `%s`", heading)
+			t.Errorf("docs/reference/api.md has no heading with `%s`", heading)
 		case !strings.Contains(section, "curl -s") || !strings.Contains(section, "localhost:7376"+example):
-			t.Errorf("docs/api.md has no curl of localhost:7376%s under its heading", example)
+			t.Errorf("docs/reference/api.md has no curl of localhost:7376%s under its heading", example)
 		}
 	}
 	for heading := range documented {
-		t.Errorf("docs/api.md has a heading for %s, which is not served", heading)
+		t.Errorf("docs/reference/api.md has a heading for %s, which is not served", heading)
 	}
 }
 

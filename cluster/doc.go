@@ -28,7 +28,7 @@
 //     on that lease is the sender's credit.
 //   - A gap is a resource's downtime between two runs.
 //
-// docs/words.md and docs/internals/words.md have the full glossary.
+// docs/reference/glossary.md and docs/internals/words.md have the full glossary.
 //
 // # From a change to a runner
 //

@@ -42,13 +42,6 @@ var expressionScenarios = scenarios{
 		c.send(`{"events":[{"id":2}]}`)
 		s.expectIDs("1", "2", "2")
 	},
-	"Several JSON messages joined by line breaks": func(s *stage) {
-		s.put("websocket")
-		c := s.expectSocket("/trades")
-		c.send("{\"n\":1}\n{\"n\":2}\n")
-		c.send(`{"n":3}`)
-		s.expectData(`{"n":1}`, `{"n":2}`, `{"n":3}`)
-	},
 }
 
 var authenticationScenarios = scenarios{
@@ -119,5 +112,15 @@ var networkScenarios = scenarios{
 		s.put("websocket")
 		s.expectSocket("/trades").send(`{"price":1}`)
 		s.expectData(`{"price":1}`)
+	},
+}
+
+var expressionRecipeScenarios = scenarios{
+	"Several JSON messages joined by line breaks": func(s *stage) {
+		s.put("websocket")
+		c := s.expectSocket("/trades")
+		c.send("{\"n\":1}\n{\"n\":2}\n")
+		c.send(`{"n":3}`)
+		s.expectData(`{"n":1}`, `{"n":2}`, `{"n":3}`)
 	},
 }

@@ -57,6 +57,23 @@ var pollScenarios = scenarios{
 		s.expectRequest("GET /orders?page=1")
 		s.expectIDs("1", "2")
 	},
+	"Since the last id: `cursor.param`": func(s *stage) {
+		s.put("http_poll")
+		s.expectRequest("GET /events").respond(`{"list":[{"id":1},{"id":2}]}`)
+		s.expectRequest("GET /events?since_id=2").respond(`{"list":[]}`)
+		s.expectRequest("GET /events?since_id=2").respond(`{"list":[{"id":3}]}`)
+		s.expectIDs("1", "2", "3")
+	},
+	"Server-sent events (SSE) and endless JSON Lines": func(s *stage) {
+		s.put("http_poll")
+		s.expectRequest("GET /changes").
+			respond("retry: 100\n\nid: 1\nevent: log\ndata: {}\n\nid: 2\nevent: edit\ndata: {\"page\":1}\n\n", "Content-Type", "text/event-stream")
+		s.expectData(`{"page":1}`)
+		s.expectRequest("GET /changes").expectHeader("Last-Event-ID", "2")
+	},
+}
+
+var pollRecipeScenarios = scenarios{
 	"Offset and limit": func(s *stage) {
 		s.put("http_poll")
 		s.expectRequest("GET /orders?limit=100&offset=0").respond(`{"orders":[{"id":1}],"total":200}`)
@@ -74,13 +91,6 @@ var pollScenarios = scenarios{
 		expectPage(`"a"`).respond(`{"data":{"orders":{"nodes":[{"id":2}],"pageInfo":{"hasNextPage":false,"endCursor":"b"}}}}`)
 		expectPage("null")
 		s.expectIDs("1", "2")
-	},
-	"Since the last id: `cursor.param`": func(s *stage) {
-		s.put("http_poll")
-		s.expectRequest("GET /events").respond(`{"list":[{"id":1},{"id":2}]}`)
-		s.expectRequest("GET /events?since_id=2").respond(`{"list":[]}`)
-		s.expectRequest("GET /events?since_id=2").respond(`{"list":[{"id":3}]}`)
-		s.expectIDs("1", "2", "3")
 	},
 	"`${cursor}` in a query, path, header or body": func(s *stage) {
 		s.put("http_poll")
@@ -130,12 +140,5 @@ var pollScenarios = scenarios{
 		s.expectRequest(poll + "&offset=8").respondStatus(http.StatusNoContent)
 		s.expectRequest(poll + "&offset=8").respond(`{"result":[{"update_id":8}]}`)
 		s.expectIDs("7", "8")
-	},
-	"Server-sent events (SSE) and endless JSON Lines": func(s *stage) {
-		s.put("http_poll")
-		s.expectRequest("GET /changes").
-			respond("retry: 100\n\nid: 1\nevent: log\ndata: {}\n\nid: 2\nevent: edit\ndata: {\"page\":1}\n\n", "Content-Type", "text/event-stream")
-		s.expectData(`{"page":1}`)
-		s.expectRequest("GET /changes").expectHeader("Last-Event-ID", "2")
 	},
 }

@@ -28,6 +28,24 @@ var redisScenarios = scenarios{
 		publishToSubscriber(server, "PUBLISH", "refunds", `{"id":2}`)
 		s.expectEvents("subject", "refunds")
 	},
+	"Read a stream": func(s *stage) {
+		server := s.startRedis()
+		server.Do("XADD", "ledger", "1-0", "account", "7", "amount", "12")
+		s.put("redis", redisHost, server.Addr)
+		s.expectData(`{"account":"7","amount":12}`)
+		server.Do("XADD", "ledger", "2-0", "account", "7", "amount", "13")
+		s.expectIDs("2-0")
+	},
+	"Consume a list as a queue": func(s *stage) {
+		server := s.startRedis()
+		server.Do("RPUSH", "jobs", `{"job":1}`, `{"job":2}`)
+		s.put("redis", redisHost, server.Addr)
+		s.expectIDs("1", "2")
+		server.WaitFor("empty lists", func() bool { return server.Do("DBSIZE") == int64(0) })
+	},
+}
+
+var redisRecipeScenarios = scenarios{
 	"Channel patterns (`PSUBSCRIBE`)": func(s *stage) {
 		server := s.startRedis()
 		s.put("redis", redisHost, server.Addr)
@@ -49,21 +67,6 @@ var redisScenarios = scenarios{
 		publishToSubscriber(server, "PUBLISH", "__keyevent@0__:expired", "42")
 		server.Do("SET", "session:1", "x", "PX", 1)
 		s.expectData("session:1")
-	},
-	"Read a stream": func(s *stage) {
-		server := s.startRedis()
-		server.Do("XADD", "ledger", "1-0", "account", "7", "amount", "12")
-		s.put("redis", redisHost, server.Addr)
-		s.expectData(`{"account":"7","amount":12}`)
-		server.Do("XADD", "ledger", "2-0", "account", "7", "amount", "13")
-		s.expectIDs("2-0")
-	},
-	"Consume a list as a queue": func(s *stage) {
-		server := s.startRedis()
-		server.Do("RPUSH", "jobs", `{"job":1}`, `{"job":2}`)
-		s.put("redis", redisHost, server.Addr)
-		s.expectIDs("1", "2")
-		server.WaitFor("empty lists", func() bool { return server.Do("DBSIZE") == int64(0) })
 	},
 	"Sentinel": func(s *stage) {
 		master := s.startRedis()

@@ -29,7 +29,13 @@ var manualPages = map[string]scenarios{
 	"kinds/webhook.md":   webhookScenarios,
 	"kinds/websocket.md": websocketScenarios,
 	"networks.md":        networkScenarios,
-	"placeholders.md":    placeholderScenarios,
+
+	"reference/expressions.md":       expressionRecipeScenarios,
+	"reference/http_poll-recipes.md": pollRecipeScenarios,
+	"reference/placeholders.md":      placeholderScenarios,
+	"reference/redis-recipes.md":     redisRecipeScenarios,
+	"reference/webhook-jetstream.md": jetStreamScenarios,
+	"reference/websocket-recipes.md": websocketRecipeScenarios,
 }
 
 // Every spec in the manual does what its section says.
@@ -95,7 +101,7 @@ func readPage(t *testing.T, page string) string {
 
 // Each expression in the table of idioms has the result beside it.
 func TestManualIdioms(t *testing.T) {
-	_, section, _ := strings.Cut(readPage(t, "expressions.md"), "# Common idioms\n")
+	_, section, _ := strings.Cut(readPage(t, "reference/expressions.md"), "# Common idioms\n")
 	section, _, _ = strings.Cut(section, "\n#")
 	var expressions, results []string
 	for _, row := range regexp.MustCompile("\\| `(.*)` \\| `(.*)` \\|").FindAllStringSubmatch(section, -1) {

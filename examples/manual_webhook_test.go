@@ -82,6 +82,9 @@ var webhookScenarios = scenarios{
 		s.expectRequest("GET /received/o-2").respondStatus(http.StatusNotFound)
 		s.expectDelivery("o-2").respond("")
 	},
+}
+
+var jetStreamScenarios = scenarios{
 	"Events from NATS JetStream": func(s *stage) {
 		broker := natstest.Start(s.t, func(o *server.Options) { o.Authorization = secret })
 		js := broker.JetStream(s.t, nats.Token(secret))

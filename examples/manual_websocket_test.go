@@ -16,14 +16,6 @@ var websocketScenarios = scenarios{
 		s.expectSocket("/ws").expectMessage(`{"op":"subscribe","channel":"trades"}`)
 		s.expectEvents("type", "drm.websocket.gap")
 	},
-	"Binary frames and rate limits: `send_rate`": func(s *stage) {
-		s.put("websocket")
-		c := s.expectSocket("/ws")
-		c.expectMessage(`{"subscribe":"trades"}`)
-		c.expectMessage(`{"subscribe":"quotes"}`)
-		s.must(c.conn.WriteMessage(websocket.BinaryMessage, []byte(`{"price":7}`)))
-		s.expectData(`{"price":7}`)
-	},
 	"Log in with a handshake": func(s *stage) {
 		s.put("websocket")
 		c := s.expectSocket("/ws")
@@ -32,13 +24,6 @@ var websocketScenarios = scenarios{
 		c.expectMessage(`{"op":"subscribe","account":42}`)
 		c.send(`{"balance":1}`)
 		s.expectData(`{"balance":1}`)
-	},
-	"Send a token as a subprotocol": func(s *stage) {
-		s.put("websocket")
-		c := s.expectSocket("/ws")
-		s.expectText("the subprotocols", c.opening.Header.Get("Sec-WebSocket-Protocol"), "bearer, hush")
-		c.send("hello")
-		s.expectData("hello")
 	},
 	"Fetch the URL first: `url_from`": func(s *stage) {
 		s.put("websocket", `"30m"`, `"100ms"`)
@@ -85,6 +70,24 @@ var websocketScenarios = scenarios{
 		c.hangUp()
 		s.expectSocket("/subscribe?cursor=1795508100000001").send(`{"time_us":1795508100000002}`)
 		s.expectData(`{"time_us":1795508100000002}`)
+	},
+}
+
+var websocketRecipeScenarios = scenarios{
+	"Binary frames and rate limits: `send_rate`": func(s *stage) {
+		s.put("websocket")
+		c := s.expectSocket("/ws")
+		c.expectMessage(`{"subscribe":"trades"}`)
+		c.expectMessage(`{"subscribe":"quotes"}`)
+		s.must(c.conn.WriteMessage(websocket.BinaryMessage, []byte(`{"price":7}`)))
+		s.expectData(`{"price":7}`)
+	},
+	"Send a token as a subprotocol": func(s *stage) {
+		s.put("websocket")
+		c := s.expectSocket("/ws")
+		s.expectText("the subprotocols", c.opening.Header.Get("Sec-WebSocket-Protocol"), "bearer, hush")
+		c.send("hello")
+		s.expectData("hello")
 	},
 	"Resume with a message": func(s *stage) {
 		s.put("websocket", `"40s"`, `"24h"`) // no ping comes between the expected messages

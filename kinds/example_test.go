@@ -57,7 +57,7 @@ func ExampleAdd() {
 }
 
 // This is a program for the Node.js library distributed-resource-manager, ported to drm. See
-// docs/from-distributed-resource-manager.md.
+// docs/reference/from-distributed-resource-manager.md.
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	go func() { <-reading; stop() }() // an example must end

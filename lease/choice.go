@@ -29,7 +29,7 @@ var ErrClustersDiffer = errors.New("the endpoints belong to different etcd clust
 
 // foreignAdvice ends every error that matches ErrClustersDiffer.
 const foreignAdvice = "correct the endpoints, or stop the member that has started as an etcd of its own; " +
-	"see https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdmemberlost"
+	"see https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmetcdmemberlost"
 
 const (
 	// voteHedgeDelay is how long a vote waits for a bare majority of the endpoints before it asks the others. Usually

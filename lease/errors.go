@@ -119,7 +119,7 @@ func (s *Store) wrapError(op string, err error) error {
 }
 
 // alarmRunbook ends every error about an alarm.
-const alarmRunbook = "https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdalarm"
+const alarmRunbook = "https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmetcdalarm"
 
 // adviceFor returns what an operator can do about an error of etcd, or "" if there is no advice.
 func (s *Store) adviceFor(err error) string {

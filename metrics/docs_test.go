@@ -2,6 +2,7 @@ package metrics
 
 import (
 	"flag"
+	"fmt"
 	"os"
 	"os/exec"
 	"regexp"
@@ -17,10 +18,11 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-var update = flag.Bool("update", false, "rewrite deploy/grafana/drm.json")
+var update = flag.Bool("update", false, "rewrite deploy/grafana/drm.json and the list in docs/reference/metrics.md")
 
 const (
 	manual    = "../docs/metrics.md"
+	reference = "../docs/reference/metrics.md"
 	rules     = "../deploy/prometheus/rules.yml"
 	ruleTests = "../deploy/prometheus/rules_test.yml"
 )
@@ -41,14 +43,59 @@ func TestTypesFollowFromNames(t *testing.T) {
 	}
 }
 
-// The manual, the rules and the dashboard name only existing metrics. An alert on a missing metric would never fire.
-func TestNamesExist(t *testing.T) {
+// scrapeAllFamilies returns the metrics of a node that has a schedule, and a resource with metrics of its own.
+func scrapeAllFamilies(t *testing.T) map[string]*dto.MetricFamily {
+	t.Helper()
 	m := newMetricsWithSchedule()
 	observe := metrics.CollectResources(m.Registry(), []string{"*/*"}, &rates.Rates{MessageKinds: []string{"websocket"}})
 	observe(cluster.Event{Type: cluster.Started, Key: cluster.Key{Kind: "websocket", ID: "trades"}})
-	exist := scrapeFamilies(t, m)
+	return scrapeFamilies(t, m)
+}
+
+// The reference lists every metric with its labels and its help text.
+func TestReferenceListsAllMetrics(t *testing.T) {
+	all := scrapeAllFamilies(t)
+	var table strings.Builder
+	table.WriteString("| Metric and labels | Meaning |\n| --- | --- |\n")
+	for _, name := range metricNames(all) {
+		var labels []string
+		for _, series := range all[name].Metric {
+			for _, label := range series.Label {
+				labels = append(labels, label.GetName())
+			}
+		}
+		selector := name
+		if len(labels) > 0 {
+			slices.Sort(labels)
+			selector += "{" + strings.Join(slices.Compact(labels), ",") + "}"
+		}
+		fmt.Fprintf(&table, "| `%s` | %s |\n", selector, all[name].GetHelp())
+	}
+	text, err := os.ReadFile(reference)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const begin, end = "<!-- metrics -->\n", "<!-- end -->\n"
+	before, rest, _ := strings.Cut(string(text), begin)
+	listed, after, found := strings.Cut(rest, end)
+	switch {
+	case !found:
+		t.Fatalf("%s has no part between %q and %q", reference, begin, end)
+	case listed == table.String():
+	case !*update:
+		t.Errorf("%s is out of date; run: go test ./metrics -update", reference)
+	default:
+		if err := os.WriteFile(reference, []byte(before+begin+table.String()+end+after), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// The manual, the rules and the dashboard name only existing metrics. An alert on a missing metric would never fire.
+func TestNamesExist(t *testing.T) {
+	exist := scrapeAllFamilies(t)
 	name := regexp.MustCompile(`\bdrm_[a-z_]*[a-z]\b`)
-	for _, path := range []string{manual, rules, ruleTests, dashboard} {
+	for _, path := range []string{manual, reference, rules, ruleTests, dashboard} {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)

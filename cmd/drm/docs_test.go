@@ -17,10 +17,10 @@ import (
 
 var update = flag.Bool("update", false, "update the files that TestDocs checks")
 
-// docs/cli.md lists every command. go test -tags e2e ./cmd/drm -run TestDocs -update regenerates the section between
-// the markers.
+// docs/reference/commands.md lists every command. go test -tags e2e ./cmd/drm -run TestDocs -update regenerates the
+// section between the markers.
 func TestDocs(t *testing.T) {
-	const path = "../../docs/cli.md"
+	const path = "../../docs/reference/commands.md"
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -43,7 +43,7 @@ func replaceSection(t *testing.T, text, part, content string) string {
 	before, rest, ok := strings.Cut(text, "<!-- "+part+" -->\n")
 	_, after, closed := strings.Cut(rest, "<!-- end -->\n")
 	if !ok || !closed {
-		t.Fatalf("docs/cli.md has no part <!-- %s --> … <!-- end -->", part)
+		t.Fatalf("docs/reference/commands.md has no part <!-- %s --> … <!-- end -->", part)
 	}
 	return before + "<!-- " + part + " -->\n" + content + "<!-- end -->\n" + after
 }

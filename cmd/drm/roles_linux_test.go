@@ -71,12 +71,16 @@ func (e *authEtcd) await(prefix string) {
 	e.must(nil, new(<-e.root.Watch(e.t.Context(), prefix, clientv3.WithPrefix(), clientv3.WithRev(1))).Err())
 }
 
-// Each role of docs/etcd.md can run the commands that the page lists for it.
+// Each role of the manual can run the commands that docs/reference/etcd.md lists for it.
 func TestRolesOfTheManual(t *testing.T) {
 	t.Parallel()
 	e := newAuthEtcd(t)
-	manual, err := os.ReadFile("../../docs/etcd.md")
-	e.must(nil, err)
+	var manual []byte
+	for _, page := range []string{"security.md", "reference/etcd.md"} {
+		text, err := os.ReadFile("../../docs/" + page)
+		e.must(nil, err)
+		manual = append(manual, text...)
+	}
 	roles := regexp.MustCompile(`(?m)^etcdctl role add (\S+)`).FindAllStringSubmatch(string(manual), -1)
 	for _, role := range roles {
 		e.addRole(role[1])

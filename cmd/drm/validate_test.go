@@ -61,8 +61,8 @@ func TestCommandsInPagesAreValid(t *testing.T) {
 			t.Errorf("%s: with its prompt this can't be copied: %s", page, line)
 		}
 		for _, c := range put.FindAllStringSubmatch(string(text), -1) {
-			if found++; c[1] == "ticker" || strings.Contains(c[2], `"pings"`) {
-				continue // a custom kind from docs/library.md, or a deliberate mistake
+			if found++; c[1] == "ticker" || c[1] == "file" || c[1] == "mqtt" || strings.Contains(c[2], `"pings"`) {
+				continue // a custom kind of drm work or the library, or a deliberate mistake
 			}
 			if err := kinds.Check(c[1], []byte(c[2])); err != nil {
 				t.Errorf("%s: %s: %v", page, c[0], err)

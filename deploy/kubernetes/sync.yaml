@@ -1,5 +1,5 @@
 # Keeps the cluster's resources in sync with the ConfigMap drm-specs, which Argo CD, Flux or kubectl maintains.
-# docs/kubernetes.md shows how to create it. To apply a change immediately:
+# docs/reference/kubernetes.md shows how to create it. To apply a change immediately:
 #
 #	kubectl create job --from=cronjob/drm-sync drm-sync-now
 apiVersion: batch/v1

@@ -24,7 +24,7 @@ tests:
             exp_annotations:
               summary: "b has not responded for two minutes."
               description: "Its resources have failed over to other nodes, if those have capacity. Check whether the node is running. If it was retired, remove it from the Prometheus targets."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnodegone
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmnodegone
       - {<<: *gone, eval_time: 2h30m}
       - {eval_time: 2h53m, alertname: DrmNodeGone, exp_alerts: []}
       - {eval_time: 20m, alertname: DrmFewerNodes, exp_alerts: []}
@@ -47,7 +47,7 @@ tests:
             exp_annotations: &nothing
               summary: "No drm node is responding, so no resources are running."
               description: "Check on each machine whether drm is running, and read the end of its log. If the shutdown was intended, this alert resolves within six hours."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmallnodesgone
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmallnodesgone
           - {exp_labels: {severity: critical, job: pods}, exp_annotations: *nothing}
       - {eval_time: 7h, alertname: DrmAllNodesGone, exp_alerts: [*none]}
       - {eval_time: 7h15m, alertname: DrmAllNodesGone, exp_alerts: []}
@@ -67,7 +67,7 @@ tests:
             exp_annotations:
               summary: "The cluster has shrunk to 2 nodes."
               description: "\"drm nodes\" lists the nodes. If the change was intended, this alert resolves within an hour."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmfewernodes
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmfewernodes
       - {eval_time: 3h5m, alertname: DrmFewerNodes, exp_alerts: []}
 
   - name: etcd fills up, is compacted, and later defragmented; one that reports no quota is ignored
@@ -87,7 +87,7 @@ tests:
             exp_annotations:
               summary: "etcd is 85% full. A full etcd prevents failover."
               description: "Compact etcd and defragment one member at a time, lower the retention of trim/topics, or raise --quota-backend-bytes."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdnearlyfull
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmetcdnearlyfull
       - {eval_time: 21m, alertname: DrmEtcdNearlyFull, exp_alerts: []}
       - eval_time: 29m
         alertname: DrmEtcdNearlyFull
@@ -96,7 +96,7 @@ tests:
             exp_annotations:
               summary: "etcd is 97% full. A full etcd prevents failover."
               description: "Compact etcd and defragment one member at a time, lower the retention of trim/topics, or raise --quota-backend-bytes."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdnearlyfull
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmetcdnearlyfull
       - {eval_time: 37m, alertname: DrmEtcdNearlyFull, exp_alerts: []}
 
   - name: a websocket is refused for long, moves in between, and recovers; a webhook with few events delivers none
@@ -117,7 +117,7 @@ tests:
             exp_annotations:
               summary: "A resource of kind websocket has been troubled for 17m 0s."
               description: "\"drm get websocket\" shows the resource and its error."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmresourcefailing
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmresourcefailing
       - {eval_time: 27m, alertname: DrmResourceFailing, exp_alerts: []}
       - {eval_time: 20m, alertname: DrmReceiverFailing, exp_alerts: []}
       - eval_time: 22m
@@ -127,7 +127,7 @@ tests:
             exp_annotations:
               summary: "All delivery attempts of 1 webhooks have been failing for 15 minutes."
               description: "\"drm deliveries webhook/ID\" shows the latest attempts and responses."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmreceiverfailing
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmreceiverfailing
       - {eval_time: 32m, alertname: DrmReceiverFailing, exp_alerts: []}
 
   - name: a resource waits too long, a paused one is ignored
@@ -148,7 +148,7 @@ tests:
             exp_annotations:
               summary: "Resources have been unassigned for 1m 15s (capacity)."
               description: "GET /v1/cluster on any node lists examples, each with its reason."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmresourcesunowned
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmresourcesunowned
 
   - name: resources wait and no node claims them
     interval: 15s
@@ -166,7 +166,7 @@ tests:
             exp_annotations:
               summary: "7 resources are waiting for a holder, but no node claims them."
               description: "Compare drm_view_revision across the nodes, and check drm_etcd_request_errors_total."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmunownedgrows
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmunownedgrows
       - eval_time: 6m
         alertname: DrmUnreadableResources
         exp_alerts:
@@ -174,7 +174,7 @@ tests:
             exp_annotations:
               summary: "2 resources are unassigned because their specs cannot be parsed."
               description: "GET /v1/cluster lists the resources and their errors."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmunreadableresources
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmunreadableresources
 
   - name: a node fences itself
     interval: 15s
@@ -192,7 +192,7 @@ tests:
             exp_annotations:
               summary: "a was fenced and stopped all its resources."
               description: "etcd did not confirm the node's lease renewals before the trust deadline. Check drm_lease_keepalive_duration_seconds and the health of etcd."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnodefenced
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmnodefenced
       - {eval_time: 4m, alertname: DrmNodeFenced, exp_alerts: []}
 
   - name: the trust window is short, zero, and normal
@@ -212,7 +212,7 @@ tests:
             exp_annotations:
               summary: "slow is close to being fenced: its trust window was at most 2s in the last minute."
               description: "Lease renewals are slow. Check drm_lease_keepalive_duration_seconds, and etcd's disks and network."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmleasetrustlow
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmleasetrustlow
       - eval_time: 3m
         alertname: DrmNoTerm
         exp_alerts:
@@ -220,7 +220,7 @@ tests:
             exp_annotations:
               summary: "out has no lease and cannot hold resources."
               description: "GET /readyz?verbose on that node shows the reason. Usually etcd is unreachable."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnoterm
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmnoterm
 
   - name: one node loses etcd, and then the other
     interval: 15s
@@ -239,7 +239,7 @@ tests:
             exp_annotations:
               summary: "No node has had contact with etcd for 1m 0s."
               description: "Nodes stop all resources without etcd, and resume automatically when it is back. Run \"etcdctl endpoint health\", and check the network to etcd."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdunreachable
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmetcdunreachable
 
   - name: one node learns of an alarm, then the other, and it ends
     interval: 1m
@@ -256,7 +256,7 @@ tests:
             exp_annotations:
               summary: "etcd has raised the alarm NOSPACE and rejects writes."
               description: "Polls, webhooks, schedules and failover have stopped. Follow the runbook: a wrong defragmentation stops all resources."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdalarm
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmetcdalarm
       - {eval_time: 2m, alertname: DrmEtcdAlarm, exp_alerts: *alarm}
       - {eval_time: 3m, alertname: DrmEtcdAlarm}
 
@@ -276,7 +276,7 @@ tests:
             exp_annotations:
               summary: "etcd's member at etcd-2:2379 is down, refuses new connections or belongs to another cluster, for 1 of the nodes."
               description: "The loss of another member may stop all resources. Run drm doctor, which gives the reason, before you restart or replace the member."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdmemberlost
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmetcdmemberlost
       - {eval_time: 12m, alertname: DrmEtcdMemberLost}
 
   - name: all members refuse a and its only one refuses b, until a repair; one refuses c; d has lost contact
@@ -301,12 +301,12 @@ tests:
             exp_annotations:
               summary: "a cannot open a new connection to etcd, and stops all resources when its open ones close."
               description: "Restart neither etcd nor the node. A certificate or CA is the usual cause, and the node's log names it."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdconnectionsrefused
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmetcdconnectionsrefused
           - exp_labels: {severity: critical, job: drm, instance: b}
             exp_annotations:
               summary: "b cannot open a new connection to etcd, and stops all resources when its open ones close."
               description: "Restart neither etcd nor the node. A certificate or CA is the usual cause, and the node's log names it."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdconnectionsrefused
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmetcdconnectionsrefused
       - eval_time: 6m
         alertname: DrmEtcdMemberLost
         exp_alerts:
@@ -314,7 +314,7 @@ tests:
             exp_annotations:
               summary: "etcd's member at etcd-1:2379 is down, refuses new connections or belongs to another cluster, for 1 of the nodes."
               description: "The loss of another member may stop all resources. Run drm doctor, which gives the reason, before you restart or replace the member."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdmemberlost
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmetcdmemberlost
       - {eval_time: 8m, alertname: DrmEtcdConnectionsRefused}
 
   - name: a loop is stuck, another has not begun
@@ -334,7 +334,7 @@ tests:
             exp_annotations:
               summary: "The event loop of stuck has been stuck for 1m 45s."
               description: "Save /debug/pprof/goroutine?debug=2 from the node's debug listener, restart the node, and report the bug."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmloopstuck
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmloopstuck
 
   - name: specs are rejected
     interval: 15s
@@ -353,7 +353,7 @@ tests:
             exp_annotations:
               summary: "3 specs of kind websocket were rejected. The last valid specs stay in effect."
               description: "drm get websocket --state invalid lists the resources and their errors."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drminvalidspecs
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drminvalidspecs
 
   - name: a node is ailing
     interval: 15s
@@ -372,7 +372,7 @@ tests:
             exp_annotations:
               summary: "Resources that work on other nodes fail on a. Its weight is reduced to 25%."
               description: "Compare this machine with the others: network, DNS, proxy, secrets and clock. \"drm nodes\" shows the reason. The weight recovers automatically."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnodeailing
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmnodeailing
 
   - name: runners fail, messages are dropped, a view differs
     interval: 1m
@@ -399,7 +399,7 @@ tests:
             exp_annotations:
               summary: "Resources of kind websocket failed 5 times in 5 minutes."
               description: "GET /v1/resources?kind=websocket shows each resource's last_error."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmrunnerfailing
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmrunnerfailing
       - eval_time: 30m
         alertname: DrmMessagesDropped
         exp_alerts:
@@ -407,7 +407,7 @@ tests:
             exp_annotations:
               summary: "30 messages of kind websocket were dropped in 15 minutes (buffer_full)."
               description: "For the reasons buffer_full and refused, check the sink (drm_sink_errors_total, drm_sink_send_duration_seconds)."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmmessagesdropped
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmmessagesdropped
       - eval_time: 2m
         alertname: DrmEventsLost
         exp_alerts:
@@ -415,7 +415,7 @@ tests:
             exp_annotations:
               summary: "3 events were deleted in the last hour before every webhook had delivered them (max_events)."
               description: "\"drm top\" shows which webhooks are behind. Fix or remove them, or raise that limit in the resource trim/topics."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmeventslost
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmeventslost
       - eval_time: 5m
         alertname: DrmViewDiffers
         exp_alerts:
@@ -423,7 +423,7 @@ tests:
             exp_annotations:
               summary: "A full listing on a found changes that its etcd watch had missed."
               description: "This cannot cause a resource to run twice, but it is a bug. Please report it."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmviewdiffers
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmviewdiffers
 
   - name: webhook deliveries fail
     interval: 15s
@@ -451,7 +451,7 @@ tests:
             exp_annotations:
               summary: "3 deliveries are in doubt: the receiver may or may not have the event."
               description: "\"drm get webhook\" shows the webhooks, and \"drm deliveries webhook/ID\" the events and reasons. Resolve them with drm replay or drm drop."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmdeliveriesindoubt
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmdeliveriesindoubt
       - {eval_time: 2m15s, alertname: DrmWebhookDisabled, exp_alerts: []}
       - eval_time: 2m30s
         alertname: DrmWebhookDisabled
@@ -460,7 +460,7 @@ tests:
             exp_annotations:
               summary: "1 webhooks are disabled because their receivers are gone or have failed for days."
               description: "\"drm get webhook\" shows the webhooks and reasons. Their events are retained. After fixing the receiver, run \"drm retry webhook/ID\" to resume delivery."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmwebhookdisabled
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmwebhookdisabled
       - {eval_time: 15m, alertname: DrmReceiverFailing, exp_alerts: []}
       - eval_time: 15m15s
         alertname: DrmReceiverFailing
@@ -469,7 +469,7 @@ tests:
             exp_annotations:
               summary: "All delivery attempts of 1 webhooks have been failing for 15 minutes."
               description: "\"drm deliveries webhook/ID\" shows the latest attempts and responses."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmreceiverfailing
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmreceiverfailing
       - {eval_time: 10m, alertname: DrmDeadLetters, exp_alerts: []}
       - eval_time: 10m30s
         alertname: DrmDeadLetters
@@ -478,7 +478,7 @@ tests:
             exp_annotations:
               summary: "3 events were dead-lettered in 15 minutes."
               description: "\"drm deliveries webhook/ID --dead\" shows the events and reasons. drm replay can resend them while they are in the event log."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmdeadletters
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmdeadletters
 
   - name: a backlog grows, one that shrinks is ignored
     interval: 1m
@@ -498,7 +498,7 @@ tests:
             exp_annotations:
               summary: "The webhook backlog has 2700 events and is growing."
               description: "\"drm deliveries webhook/ID\" shows each backlog, and \"drm get webhook\" shows disabled or failing webhooks. Raise concurrency or rate_limit, or check the receiver."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmbackloggrows
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmbackloggrows
 
   - name: two nodes witness a crash loop, which causes one alert
     interval: 1m
@@ -516,7 +516,7 @@ tests:
             exp_annotations:
               summary: "Node c has crashed 3 times in 20 minutes."
               description: "Each crash interrupts its resources. Read the node's log before each restart, and check its memory limit."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmworkercrashlooping
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmworkercrashlooping
       - {eval_time: 4m, alertname: DrmNodeRestarting, exp_alerts: []}
       - {eval_time: 5m, alertname: DrmWorkerCrashLooping, exp_alerts: []}
 
@@ -537,7 +537,7 @@ tests:
             exp_annotations:
               summary: "a has restarted at least 3 times in 20 minutes."
               description: "Unless the restarts were intended, the node is in a crash loop. Read its log before each restart."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmnoderestarting
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmnoderestarting
       - {eval_time: 25m, alertname: DrmNodeRestarting, exp_alerts: []}
 
   - name: two certificates are renewed, one of them too late; one is valid for long, and one node has none
@@ -555,7 +555,7 @@ tests:
             exp_annotations:
               summary: "The etcd client certificate of a expires in 10d 0h 0m 0s."
               description: "Renew the certificate and replace its files. That needs no restart, unless the CA changes."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdcertificateexpiring
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmetcdcertificateexpiring
       - &expired
         eval_time: 1m
         alertname: DrmEtcdCertificateCritical
@@ -564,7 +564,7 @@ tests:
             exp_annotations:
               summary: "The etcd client certificate of b expires within a day, or has expired."
               description: "With an expired certificate the node stops all resources when it has to reconnect. Replace the files now."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdcertificatecritical
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmetcdcertificatecritical
       - {<<: *expired, eval_time: 6m}
       - {eval_time: 9m, alertname: DrmEtcdCertificateExpiring, exp_alerts: []}
       - {eval_time: 9m, alertname: DrmEtcdCertificateCritical, exp_alerts: []}
@@ -585,7 +585,7 @@ tests:
             exp_annotations:
               summary: "A certificate of a with the use listen expires in 10d 0h 0m 0s."
               description: "Run drm doctor, which names the certificate, and renew it. For a new CA of etcd, follow the runbook: a wrong order stops all resources."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmcertificateexpiring
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmcertificateexpiring
       - eval_time: 6m
         alertname: DrmCertificateCritical
         exp_alerts:
@@ -593,7 +593,7 @@ tests:
             exp_annotations:
               summary: "A certificate of a with the use etcd_server expires within a day, or has expired."
               description: "New connections fail once it has expired. Run drm doctor, which names the certificate, and renew it now."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmcertificatecritical
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmcertificatecritical
       - {eval_time: 9m, alertname: DrmCertificateExpiring, exp_alerts: []}
       - {eval_time: 9m, alertname: DrmCertificateCritical, exp_alerts: []}
 
@@ -621,13 +621,13 @@ tests:
             exp_annotations:
               summary: "A run of the schedule nightly has failed."
               description: "\"drm describe schedule/nightly\" shows the run and its error. drm does not repeat it; \"drm trigger\" does."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulefailed
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmschedulefailed
           - &frequent
             exp_labels: {severity: warning, job: drm, schedule: frequent}
             exp_annotations:
               summary: "A run of the schedule frequent has failed."
               description: "\"drm describe schedule/frequent\" shows the run and its error. drm does not repeat it; \"drm trigger\" does."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulefailed
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmschedulefailed
       - {eval_time: 22m, alertname: DrmScheduleFailed, exp_alerts: [*nightly, *frequent]}
       - {eval_time: 30m, alertname: DrmScheduleFailed, exp_alerts: [*nightly]}
       - {eval_time: 49m, alertname: DrmScheduleFailed, exp_alerts: [*nightly]}
@@ -658,7 +658,7 @@ tests:
             exp_annotations:
               summary: "The schedule paused is not running on time."
               description: "A run is overdue, was missed or hangs, or no process has the schedule. \"drm describe schedule/paused\" shows the reason."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulenotrunning
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmschedulenotrunning
       - eval_time: 16m
         alertname: DrmScheduleNotRunning
         exp_alerts:
@@ -667,7 +667,7 @@ tests:
             exp_annotations:
               summary: "The schedule gone is not running on time."
               description: "A run is overdue, was missed or hangs, or no process has the schedule. \"drm describe schedule/gone\" shows the reason."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulenotrunning
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmschedulenotrunning
       - eval_time: 19m
         alertname: DrmScheduleNotRunning
         exp_alerts:
@@ -677,7 +677,7 @@ tests:
             exp_annotations:
               summary: "The schedule flaps is not running on time."
               description: "A run is overdue, was missed or hangs, or no process has the schedule. \"drm describe schedule/flaps\" shows the reason."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulenotrunning
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmschedulenotrunning
       - {eval_time: 21m, alertname: DrmScheduleNotRunning, exp_alerts: [*absent, *flaps]}
       - {eval_time: 29m, alertname: DrmScheduleNotRunning, exp_alerts: [*absent, *flaps]}
       - {eval_time: 39m, alertname: DrmScheduleNotRunning, exp_alerts: [*absent, *flaps]}
@@ -709,6 +709,6 @@ tests:
             exp_annotations:
               summary: "No node can read the schedules, so failed and missing runs would go unnoticed."
               description: "Usually etcd is unreachable or slow. Run \"drm doctor\"."
-              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulesunknown
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmschedulesunknown
       - {eval_time: 2h, alertname: DrmSchedulesUnknown, exp_alerts: [*unknown]}
       - {eval_time: 2h12m, alertname: DrmSchedulesUnknown, exp_alerts: []}

@@ -1,4 +1,4 @@
-// Command ticker is the first program of docs/library.md: start it several times, and one of them ticks.
+// Command ticker is the README's program: start it several times, and one of them ticks.
 package main
 
 import (

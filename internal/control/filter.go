@@ -15,8 +15,8 @@ import (
 // recentMoveWindow is how long after a move the filter word "moving" selects a resource.
 const recentMoveWindow = 30 * time.Second
 
-// stateGroups are the filter words that select by more than the recorded state. docs/operations.md lists them. The
-// page's script has the same table, and a test compares the two.
+// stateGroups are the filter words that select by more than the recorded state. docs/reference/states.md lists them.
+// The page's script has the same table, and a test compares the two.
 var stateGroups = map[string]func(*Resource) bool{
 	"pending":    inPhase(Pending),
 	"paused":     inPhase(Paused),

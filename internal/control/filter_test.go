@@ -94,7 +94,8 @@ func TestSearch(t *testing.T) {
 	}
 }
 
-// Each word selects what docs/operations.md says, also among resources with invalid specs. A new word needs a row.
+// Each word selects what docs/reference/states.md says, also among resources with invalid specs. A new word needs a
+// row.
 func TestStateWords(t *testing.T) {
 	all := exampleResources()
 	for name, status := range map[string]string{

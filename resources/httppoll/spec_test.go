@@ -52,7 +52,7 @@ func TestSpecErrors(t *testing.T) {
 func TestDocsShowTheDefaults(t *testing.T) {
 	page := spectest.Read(t, Kind)
 	spectest.CheckDefaults(t, page, readSpec, `{"url": "https://api.example.com/releases", "tls": {"min_version": "1.2"}, "weight": 1}`)
-	page.CheckStates(t, pull.StateReady, pull.StatePartial, pull.StateBehind, pull.StateThrottled, resources.StateAuthFailed, resources.StateBackingOff, resources.StateSinkBlocked,
+	spectest.CheckStates(t, pull.StateReady, pull.StatePartial, pull.StateBehind, pull.StateThrottled, resources.StateAuthFailed, resources.StateBackingOff, resources.StateSinkBlocked,
 		resources.StateWaiting, resources.StateConnecting, resources.StateConnected, resources.StateSilent)
 }
 

@@ -15,8 +15,8 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// requiredSubjects lists the subjects that a user must publish to for reading, as in docs/kinds/webhook.md. The user
-// must also be allowed to subscribe to _INBOX.>.
+// requiredSubjects lists the subjects that a user must publish to for reading, as in
+// docs/reference/webhook-jetstream.md. The user must also be allowed to subscribe to _INBOX.>.
 var requiredSubjects = []string{
 	"$JS.API.STREAM.INFO.ORDERS", "$JS.API.STREAM.MSG.GET.ORDERS", "$JS.API.CONSUMER.INFO.ORDERS.*", "$JS.API.CONSUMER.CREATE.ORDERS.>",
 	"$JS.API.CONSUMER.MSG.NEXT.ORDERS.*", "$JS.ACK.ORDERS.>",

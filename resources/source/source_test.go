@@ -326,5 +326,5 @@ func TestAListOfSomethingElse(t *testing.T) {
 func TestDocsShowTheDefaults(t *testing.T) {
 	spectest.CheckDefaults(t, spectest.Read(t, Kind), New(Options{Kinds: []string{"websocket"}}).readSpec,
 		`{"url": "https://devices.example.com/sockets", "kind": "websocket", "tls": {"min_version": "1.2"}, "weight": 1}`)
-	spectest.Read(t, "http_poll").CheckStates(t, pull.StateReady, pull.StatePartial, pull.StateBehind, pull.StateThrottled, resources.StateAuthFailed, resources.StateBackingOff)
+	spectest.CheckStates(t, pull.StateReady, pull.StatePartial, pull.StateBehind, pull.StateThrottled, resources.StateAuthFailed, resources.StateBackingOff)
 }

@@ -32,7 +32,7 @@ exec %[1]s "$@"
 // smallEtcd has the flags of an etcd that fills up quickly, and updates its size after each write.
 var smallEtcd = []string{fmt.Sprint("--quota-backend-bytes=", smallQuota), "--backend-batch-limit=1"}
 
-// The procedures of docs/etcd.md end a NOSPACE alarm of three members, and stop no resource.
+// The procedures of the manual end a NOSPACE alarm of three members, and stop no resource.
 func TestFullEtcdIsFreed(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
@@ -71,7 +71,7 @@ func (s *site) raiseQuotaAndTrim() {
 	s.fillWithEvents()
 	s.freeSpace(false)
 	s.expectShell("root", `drm put trim/topics '{"max_events":1}'`, 69, "NOSPACE")
-	steps := manual.ReadBlocks(s.t, "etcd.md", "When live events fill the quota", 3)
+	steps := manual.ReadBlocks(s.t, "reference/etcd.md", "When live events fill the quota", 3)
 	leader := s.findLeader()
 	for i := range 3 {
 		s.expectShell("root", steps[0], 0, "NOSPACE")
@@ -85,7 +85,7 @@ func (s *site) raiseQuotaAndTrim() {
 
 func (s *site) deleteTopic() {
 	resume := s.fillWithEvents()
-	step := manual.ReadBlocks(s.t, "etcd.md", "When live events fill the quota", 3)[2]
+	step := manual.ReadBlocks(s.t, "reference/etcd.md", "When live events fill the quota", 3)[2]
 	s.expectShell("root", strings.ReplaceAll(step, "TOPIC", "orders"), 0, `(?m)^\d{2,}$`)
 	s.freeSpace(true)
 	resume()

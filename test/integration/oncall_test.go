@@ -33,7 +33,7 @@ const (
 	accessFile  = "prometheus read " + scrapeToken + "\noncall read,operate " + onCallToken + "\nnodes operate the-token-of-the-nodes\n"
 )
 
-// site is a world as the manual sets it up. etcd has the roles of docs/etcd.md, each with a user of the same name, and
+// site is a world as the manual sets it up. etcd has the roles of the manual, each with a user of the same name, and
 // the nodes require tokens.
 type site struct {
 	*world
@@ -68,10 +68,10 @@ func newSite(t *testing.T, members int, etcdFlags ...string) *site {
 	return s
 }
 
-// enableAuth creates the roles of docs/etcd.md, turns authentication on, and logs the world's client in as root.
+// enableAuth creates the roles of the manual, turns authentication on, and logs the world's client in as root.
 func (s *site) enableAuth() {
 	check := func(_ any, err error) { s.t.Helper(); s.must(err) }
-	page := manual.ReadPage(s.t, "etcd.md") + "\netcdctl role add root"
+	page := manual.ReadPage(s.t, "security.md") + manual.ReadPage(s.t, "reference/etcd.md") + "\netcdctl role add root"
 	for _, role := range regexp.MustCompile(`(?m)^etcdctl role add (\S+)`).FindAllStringSubmatch(page, -1) {
 		check(s.Client.RoleAdd(s.ctx, role[1]))
 		check(s.Client.UserAdd(s.ctx, role[1], "pass"))

@@ -23,7 +23,7 @@ import (
 // nobody is the uid of Linux's unprivileged user.
 const nobody = 65534
 
-// startEtcdWithAuth starts an etcd with authentication enabled as in docs/etcd.md, where user drm may use only the
+// startEtcdWithAuth starts an etcd with authentication enabled as in docs/security.md, where user drm may use only the
 // prefix /drm/. It also returns a root client.
 func startEtcdWithAuth(t *testing.T) (*etcdtest.Server, *clientv3.Client) {
 	t.Helper()

@@ -19,7 +19,7 @@ import (
 	"github.com/drm-cluster/drm/test/ports"
 )
 
-// stages has a situation for each section of docs/runbooks.md. A stage begins with the nodes n1 and n2, which hold the
+// stages has a situation for each section of the runbooks. A stage begins with the nodes n1 and n2, which hold the
 // websockets r0 to r3.
 var stages = []stage{
 	{name: "resources", members: 1, nodeFlags: []string{noExpiry}, situations: resourceSituations},
@@ -32,7 +32,7 @@ var stages = []stage{
 }
 
 var resourceSituations = []situation{
-	{section: "Troubleshooting and runbooks", steps: []step{{command: "drm doctor", want: `(?s)^drm OK.*rights +not checked.*node n1 responds`}}},
+	{section: "Troubleshooting", steps: []step{{command: "drm doctor", want: `(?s)^drm OK.*rights +not checked.*node n1 responds`}}},
 	{
 		section: "Compare the nodes",
 		cause: func(s *site) {

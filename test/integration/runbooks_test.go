@@ -31,7 +31,7 @@ type stage struct {
 	situations   []situation
 }
 
-// situation is the occasion for one section of docs/runbooks.md.
+// situation is the occasion for one section of the runbooks, or of the page on troubleshooting.
 type situation struct {
 	section string      // the heading, which for a runbook is its alert
 	cause   func(*site) // brings the situation about; nil if an earlier one has
@@ -52,7 +52,7 @@ type step struct {
 	before  func(*site) // does what the runbook says in words before this command
 }
 
-// isCommand matches the inline code of docs/runbooks.md that needs a step. The commands of systemd and Kubernetes don't.
+// isCommand matches the inline code of the runbooks that needs a step. The commands of systemd and Kubernetes don't.
 var isCommand = regexp.MustCompile(`^((sudo )?(drm|etcdctl|etcdutl|curl|openssl) |/(debug|v1|readyz|livez|metrics))`)
 
 // findCommands returns the distinct commands in a section's inline code and blocks, sorted.
@@ -95,10 +95,13 @@ func readAlerts(t *testing.T) map[string]string {
 	return alerts
 }
 
-// Every alert has a situation in stages, and every command of docs/runbooks.md a step.
+// Every alert has a situation in stages, and every command of docs/runbooks.md and docs/reference/runbooks.md a step.
 func TestRunbooksAreCovered(t *testing.T) {
 	t.Parallel()
-	sections, tested := manual.ReadSections(t, "runbooks.md"), map[string][]string{}
+	sections, tested := manual.ReadSections(t, "reference/runbooks.md"), map[string][]string{}
+	for heading, text := range manual.ReadSections(t, "runbooks.md") {
+		sections[heading] += text
+	}
 	for _, stage := range stages {
 		for _, situation := range stage.situations {
 			commands := append([]string{}, tested[situation.section]...)
@@ -119,7 +122,7 @@ func TestRunbooksAreCovered(t *testing.T) {
 	}
 	for heading := range tested {
 		if _, ok := sections[heading]; !ok {
-			t.Errorf("docs/runbooks.md has no section %q", heading)
+			t.Errorf("the runbooks have no section %q", heading)
 		}
 	}
 	for heading, text := range sections {

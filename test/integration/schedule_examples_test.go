@@ -158,7 +158,7 @@ func TestManualUnits(t *testing.T) {
 func TestManualStopsAHungRun(t *testing.T) {
 	t.Parallel()
 	servertest.FindProgram(t, "pgrep", "procps")
-	commands := manual.ReadBlocks(t, "runbooks.md", "Stop a hung run", 2)
+	commands := manual.ReadBlocks(t, "reference/runbooks.md", "Stop a hung run", 2)
 	h := newExampleHost(t)
 	h.setDump("trap '' TERM; echo hanging >&2; exec sleep 1h")
 	for mode, start := range map[string]func(name string) *execScript{

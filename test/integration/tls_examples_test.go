@@ -29,7 +29,7 @@ func TestManualTLSExample(t *testing.T) {
 	program, err := etcdtest.Build()
 	w := &world{t: t}
 	w.must(err)
-	blocks, shell := manual.ReadBlocks(t, "etcd.md", "TLS with client certificates", 4), manual.NewShell(t, locateDrm(), program)
+	blocks, shell := manual.ReadBlocks(t, "security.md", "TLS with client certificates", 4), manual.NewShell(t, locateDrm(), program)
 	client, api := ports.Take(t, "127.0.0.1"), ports.Take(t, "127.0.0.1")
 	localize := strings.NewReplacer("127.0.0.1:2379", client, "127.0.0.1:2380", ports.Take(t, "127.0.0.1")).Replace
 	shell.Run(blocks[0])
@@ -71,7 +71,7 @@ func TestManualScrapeWithAToken(t *testing.T) {
 	w.must(os.WriteFile(filepath.Join(dir, "drm.token"), []byte(token+"\n"), 0o600))
 	api := strings.TrimPrefix(n.Address, "https://")
 	config := strings.NewReplacer("/etc/prometheus/drm-ca.crt", ca.Cert("ca"), "/etc/prometheus", dir,
-		`"10.0.0.1:7376", "10.0.0.2:7376", "10.0.0.3:7376"`, fmt.Sprintf("%q", api)).Replace(manual.ReadBlocks(t, "metrics.md", "Metrics", 2)[1])
+		`"10.0.0.1:7376", "10.0.0.2:7376", "10.0.0.3:7376"`, fmt.Sprintf("%q", api)).Replace(manual.ReadBlocks(t, "reference/metrics.md", "Metrics", 1)[0])
 	if strings.Contains(config, "10.0.0.") {
 		t.Fatalf("the targets were not replaced:\n%s", config)
 	}

@@ -74,11 +74,14 @@ func (h *serviceHost) restartService() {
 	h.service = h.startScript("exec " + findUnitSetting(readSystemdFile(h.w.t, "drm.service"), "ExecStart") + " >/dev/null")
 }
 
-// startCommands starts the commands of a section of docs/upgrades.md, with limit in the place of their two minutes. It
+// upgradePages has the page of each section that startCommands can start.
+var upgradePages = map[string]string{"Upgrade": "upgrades.md", "Rollback": "reference/upgrades.md"}
+
+// startCommands starts the commands of a section of the manual, with limit in the place of their two minutes. It
 // returns once they have restarted the service.
 func (h *serviceHost) startCommands(section string, limit time.Duration) *execScript {
 	h.w.t.Helper()
-	commands := manual.ReadBlocks(h.w.t, "upgrades.md", section, 1)[0]
+	commands := manual.ReadBlocks(h.w.t, upgradePages[section], section, 1)[0]
 	script := h.startScript(strings.Replace(commands, " 120 ", fmt.Sprintf(" %.0f ", limit.Seconds()), 1))
 	script.awaitStderr("^restart drm\n")
 	h.restartService()

@@ -5,6 +5,7 @@ package manifests
 import (
 	"cmp"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -12,6 +13,19 @@ import (
 	"github.com/drm-cluster/drm/test/manual"
 	"github.com/drm-cluster/drm/test/wait"
 )
+
+// readScript returns the script of deploy/kubernetes that the command below a heading of the manual runs, preceded by a
+// line that sets that command's arguments.
+func readScript(t *testing.T, heading string) string {
+	t.Helper()
+	command := strings.Fields(manual.ReadBlocks(t, "kubernetes.md", heading, 1)[0])
+	if len(command) < 2 || command[0] != "sh" {
+		t.Fatalf("%q has the command %q, want sh and a script", heading, command)
+	}
+	script, err := os.ReadFile("../../deploy/kubernetes/" + command[1])
+	must(t, err)
+	return "set -- " + strings.Join(command[2:], " ") + "\n" + string(script)
+}
 
 // The manual's script lets a member without data rejoin. The members are local processes, and a shell function stands
 // in for kubectl: it runs the commands of "exec", and keeps a ConfigMap as a file.
@@ -30,7 +44,7 @@ func TestMemberIsReplaced(t *testing.T) {
 	must(t, err)
 	lost.Kill()
 
-	script := manual.ReadBlocks(t, "kubernetes.md", "Replace a member of etcd", 1)[0]
+	script := readScript(t, "Replace a member of etcd")
 	script = kubectl + strings.ReplaceAll(script, "$lost.etcd:2380", strings.TrimPrefix(lost.PeerURL, "http://"))
 	healthy.WaitReady()
 	var out []byte

@@ -34,12 +34,12 @@ func scriptOf(spec any) (script string) {
 	return script
 }
 
-// findExec returns the command that "kubectl exec" runs in a block of the manual, with its redirection.
-func findExec(t *testing.T, heading string) string {
+// findExec returns the command that "kubectl exec" runs in a script, with its redirection.
+func findExec(t *testing.T, script string) string {
 	t.Helper()
-	found := regexp.MustCompile(`kubectl exec .*? -- (.*)`).FindStringSubmatch(manual.ReadBlocks(t, "kubernetes.md", heading, 1)[0])
+	found := regexp.MustCompile(`kubectl exec .*? -- (.*)`).FindStringSubmatch(script)
 	if found == nil {
-		t.Fatalf("%q has no kubectl exec", heading)
+		t.Fatalf("found no kubectl exec in:\n%s", script)
 	}
 	return found[1] + "\n"
 }
@@ -63,7 +63,8 @@ func TestBackupIsRestored(t *testing.T) {
 	must(t, err)
 
 	volume, job := t.TempDir(), podsOf(read(t, dir, "backup.yaml"))["CronJob/etcd-backup"]
-	run(volume, "for day in $(seq 10 39); do touch /backup/2000-01-$day.db; done\n"+scriptOf(job.spec)+findExec(t, "Back up etcd"))
+	download := manual.ReadBlocks(t, "kubernetes.md", "Back up etcd", 1)[0]
+	run(volume, "for day in $(seq 10 39); do touch /backup/2000-01-$day.db; done\n"+scriptOf(job.spec)+findExec(t, download))
 	if kept, _ := os.ReadDir(filepath.Join(volume, "backup")); len(kept) != 24 {
 		t.Errorf("%d snapshots are kept, want 24", len(kept))
 	}
@@ -75,7 +76,7 @@ func TestBackupIsRestored(t *testing.T) {
 	}
 	for i := range hosts {
 		root := t.TempDir()
-		script := findExec(t, "Restore etcd") + strings.NewReplacer("MEMBER", fmt.Sprint("etcd-", i), "TOKEN", "t").Replace(restore)
+		script := findExec(t, readScript(t, "Restore etcd")) + strings.NewReplacer("MEMBER", fmt.Sprint("etcd-", i), "TOKEN", "t").Replace(restore)
 		if i > 0 { // the first member has a new volume
 			script = "mkdir -p /data/etcd/member /data/restored/member\n" + script
 		}

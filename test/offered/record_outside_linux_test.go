@@ -53,8 +53,14 @@ func (r recording) recordExitCodes(t *testing.T) {
 func (r recording) recordSpecs(t *testing.T) {
 	specs := map[string]string{}
 	for _, page := range listFiles(t, r.sources, "docs/kinds/[a-z]*.md") {
-		for i, block := range findAll("(?s)```json\n(.*?)```", readText(t, page)) {
-			specs[fmt.Sprintf("%s.docs-%d.json", strings.TrimSuffix(filepath.Base(page), ".md"), i)] = block
+		kind, text := strings.TrimSuffix(filepath.Base(page), ".md"), readText(t, page)
+		recipes, err := filepath.Glob(filepath.Join(r.sources, "docs/reference", kind+"-*.md")) // none up to 0.6
+		must(t, err)
+		for _, more := range recipes {
+			text += readText(t, more)
+		}
+		for i, block := range findAll("(?s)```json\n(.*?)```", text) {
+			specs[fmt.Sprintf("%s.docs-%d.json", kind, i)] = block
 		}
 	}
 	for _, example := range append(listFiles(t, r.sources, "examples/*.json"), listFiles(t, r.sources, "examples/*/*.json")...) {

@@ -19,7 +19,7 @@ import (
 // startProxy runs nginx with the manual's configuration in front of a node, and returns the URL of the page.
 func startProxy(t *testing.T, nodeURL string) string {
 	t.Helper()
-	manual, err := os.ReadFile("../../docs/page.md")
+	manual, err := os.ReadFile("../../docs/reference/page.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -45,10 +45,11 @@ func Read(t *testing.T, kind string) Page {
 	return p
 }
 
-// ReadSinks reads the page on sinks. Its first example holds the common fields, and is merged into the others.
+// ReadSinks reads the page on the types of sinks. Its first example holds the common fields, and is merged into
+// the others.
 func ReadSinks(t *testing.T) Page {
 	t.Helper()
-	p := readPage(t, "docs/sinks.md")
+	p := readPage(t, "docs/reference/sink-types.md")
 	shared := parseObject(t, p.Examples[0])
 	p.Examples = p.Examples[1:]
 	for i, text := range p.Examples {
@@ -155,12 +156,15 @@ func (p Page) CheckFields(t *testing.T, of reflect.Type) {
 	}
 }
 
-// CheckStates checks that the page has a table row for each state.
-func (p Page) CheckStates(t *testing.T, states ...string) {
+// CheckStates checks that the reference's table of the states of feeds has a row for each state.
+func CheckStates(t *testing.T, states ...string) {
 	t.Helper()
+	const page = "docs/reference/states.md"
+	_, section, _ := strings.Cut(readFile(t, page), "\n## States of feeds\n")
+	section, _, _ = strings.Cut(section, "\n#")
 	for _, state := range states {
-		if !strings.Contains(p.Text, "| `"+state+"` |") {
-			t.Errorf("the page has no state %s", state)
+		if !strings.Contains(section, "| `"+state+"` |") {
+			t.Errorf("%s has no state %s of feeds", page, state)
 		}
 	}
 }

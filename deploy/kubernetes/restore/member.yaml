@@ -1,5 +1,5 @@
-# Replaces the data of one stopped member of etcd.yaml with a snapshot. The script in docs/kubernetes.md fills in the
-# member's name and the cluster's new token, and uploads the snapshot.
+# Replaces the data of one stopped member of etcd.yaml with a snapshot. restore.sh fills in the member's name and
+# the cluster's new token, and uploads the snapshot.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -18,7 +18,7 @@ import (
 	"github.com/drm-cluster/drm/measure"
 )
 
-// Authentication is measured with a user whose role covers only the prefix, as docs/etcd.md recommends.
+// Authentication is measured with a user whose role covers only the prefix, as docs/security.md recommends.
 const (
 	benchUser, benchPassword = "drm", "bench"
 	benchPrefix              = "/drm/"

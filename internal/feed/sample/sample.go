@@ -30,7 +30,7 @@ type Input struct {
 	Check   func(kind string, spec json.RawMessage) error // validates a spec that a source lists
 }
 
-// Step is one entry of the report. docs/samples.md lists the types.
+// Step is one entry of the report. docs/reference/commands.md lists the types.
 type Step struct {
 	Type       string   `json:"type"`
 	ID         string   `json:"id,omitempty"`
