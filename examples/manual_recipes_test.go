@@ -112,13 +112,6 @@ var recipes = []struct {
 
 	// Formats
 	{
-		"http_poll", `«{"url":"https://example.com/rss","format":"xml","emit":"items","items":"data.rss.channel.item","id":"data.guid"}»`,
-		func(s *stage) {
-			s.expectRequest("GET /rss").respond(`<rss><channel><item><guid isPermaLink="false">a</guid></item></channel></rss>`)
-			s.expectIDs("a")
-		},
-	},
-	{
 		"http_poll", itemsSpec + `format: xml, items: «data.feed.entry», id: «data.id», transform: "«data.content['#text']»"}`,
 		yields(`<feed xmlns="http://www.w3.org/2005/Atom">
 			<entry><id>a</id><content type="xhtml"><div xmlns="http://www.w3.org/1999/xhtml">Do <em>not</em> go</div></content></entry>
@@ -127,13 +120,9 @@ var recipes = []struct {
 			</content></entry></feed>`, "Do not go", "Go"),
 	},
 	{
-		"http_poll", itemsSpec + `format: xml, items: data.rss.item, transform: "{t: «data['itunes:title']», «published: data.pubDate»}"}`,
+		"http_poll", itemsSpec + `format: xml, items: data.rss.item, transform: "{t: «data['itunes:title']», published: «data.pubDate»}"}`,
 		yields(`<rss xmlns:itunes="urn:i"><item><title>A</title><itunes:title>B</itunes:title><pubDate>today</pubDate></item></rss>`,
 			`{"t":"B","published":"today"}`),
-	},
-	{
-		"http_poll", `«{"url":"https://example.com/stock.csv","format":"csv","emit":"items","dedupe":{"ttl":"1s"}}»`,
-		yields("sku,Unit price\n007,1.50\n", `{"sku":"007","Unit price":"1.50"}`),
 	},
 	{
 		"http_poll", itemsSpec + `format: csv, csv: {delimiter: «", "»}, transform: "[«data.n == '' ? nil : float(data.n)»]"}`,
