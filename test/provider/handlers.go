@@ -70,7 +70,11 @@ func (s *Server) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	var send func()
 	send = func() {
 		seq++
-		if conn.WriteMessage(websocket.TextMessage, fmt.Appendf(nil, `{"seq":%d,"celsius":21.5}`, seq)) == nil && s.Period > 0 {
+		if conn.WriteMessage(websocket.TextMessage, fmt.Appendf(nil, `{"seq":%d,"celsius":21.5}`, seq)) != nil {
+			return
+		}
+		s.increment(&s.counts.Messages)
+		if s.Period > 0 {
 			time.AfterFunc(s.Period, send)
 		}
 	}

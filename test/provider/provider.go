@@ -44,8 +44,9 @@ const (
 
 // Config configures a Server.
 type Config struct {
-	// CAFile, if set, turns TLS on, and is where the certificate is written.
+	// CAFile, if set, turns TLS on, and is where the root certificate is written.
 	CAFile string
+	Chain  Chain
 	Slow   Service // may be empty
 	Rate   int     // of the slow service, per second
 	// Latency delays each response, as a long way does.
@@ -65,6 +66,8 @@ type Counts struct {
 	Refused  int             // requests during outages
 	Open     int             // websockets, event streams and Redis connections
 	Spent    int             // requests with a refresh token that was used before
+	Resumed  int             // the attempts of Handshakes on a resumed TLS session
+	Messages int             // sent on websockets
 }
 
 // Server is a running provider. It is safe for concurrent use.
@@ -99,7 +102,7 @@ func Start(cfg Config) (_ *Server, err error) {
 		counts: Counts{Attempts: map[Service]int{}, Served: map[Service]int{}},
 	}
 	if cfg.CAFile != "" {
-		if l, err = addTLS(l, cfg.CAFile); err != nil {
+		if l, err = addTLS(l, cfg.Chain, cfg.CAFile); err != nil {
 			return nil, fmt.Errorf("start the provider: %w", err)
 		}
 	}
@@ -172,6 +175,9 @@ func (s *Server) admit(service Service, serve http.HandlerFunc) http.HandlerFunc
 		if r.Context().Err() == nil {
 			s.countServed(service)
 		}
+		if service == Handshakes && r.TLS != nil && r.TLS.DidResume {
+			s.increment(&s.counts.Resumed)
+		}
 		serve(w, r)
 	}
 }
@@ -198,6 +204,13 @@ func (s *Server) countServed(service Service) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.counts.Served[service]++
+}
+
+// increment adds 1 to a field of s.counts.
+func (s *Server) increment(count *int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	*count++
 }
 
 // hold counts conn as open until the result is called, which also closes it.
