@@ -6,6 +6,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/drm-cluster/drm/test/provider"
 )
 
 const (
@@ -25,7 +27,7 @@ var (
 
 // measureAccounts times the cold start of s.n linked accounts and the failover of a third, each beside a plain client.
 func measureAccounts(ctx context.Context, s *stage) ([]row, error) {
-	a, err := startAccountStage(ctx, s, nodes, usualTraffic)
+	a, err := startAccountStage(ctx, s, nodes, accountSetup{traffic: usualTraffic, chain: provider.RSA})
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +67,7 @@ func compareWithPlain(what string, n int, took, plain time.Duration, goal float6
 // measureAccountGrowth links a tenth of s.n accounts, and then the rest. It compares the nodes' CPU time until they are
 // connected, and their memory afterwards, for each account.
 func measureAccountGrowth(ctx context.Context, s *stage) ([]row, error) {
-	a, err := startAccountStage(ctx, s, countNodesFor(s.n), usualTraffic)
+	a, err := startAccountStage(ctx, s, countNodesFor(s.n), accountSetup{traffic: usualTraffic, chain: provider.RSA})
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +95,7 @@ func measureAccountGrowth(ctx context.Context, s *stage) ([]row, error) {
 
 // measureAccountOutage starts s.n accounts, kills a node, and takes the provider down for providerOutage.
 func measureAccountOutage(ctx context.Context, s *stage) ([]row, error) {
-	a, err := startAccountStage(ctx, s, countNodesFor(s.n)+1, lightTraffic)
+	a, err := startAccountStage(ctx, s, countNodesFor(s.n)+1, accountSetup{traffic: lightTraffic, chain: provider.RSA})
 	if err != nil {
 		return nil, err
 	}

@@ -37,10 +37,17 @@ var (
 // websockets with TLS and a cursor.
 type accountStage struct {
 	*stage
-	traffic
+	accountSetup
 	providers []*providerProcess
 	accounts  int   // linked so far
 	idleRSS   int64 // of all nodes without accounts
+}
+
+// accountSetup is what differs between the parts on accounts.
+type accountSetup struct {
+	traffic
+	chain        provider.Chain
+	logsMessages bool // the nodes deliver to their logs, instead of /dev/null
 }
 
 type providerProcess struct {
@@ -50,8 +57,8 @@ type providerProcess struct {
 }
 
 // startAccountStage starts the providers for s.n accounts, and the nodes. The caller must call closeProviders.
-func startAccountStage(ctx context.Context, s *stage, nodes int, t traffic) (_ *accountStage, err error) {
-	a := &accountStage{stage: s, traffic: t}
+func startAccountStage(ctx context.Context, s *stage, nodes int, setup accountSetup) (_ *accountStage, err error) {
+	a := &accountStage{stage: s, accountSetup: setup}
 	defer func() {
 		if err != nil {
 			a.closeProviders()
@@ -59,7 +66,7 @@ func startAccountStage(ctx context.Context, s *stage, nodes int, t traffic) (_ *
 	}()
 	for i := range (s.n + maxPerProcess - 1) / maxPerProcess {
 		p := &providerProcess{Site: provider.Site{CAFile: filepath.Join(s.Dir, fmt.Sprintf("provider%d.crt", i))}}
-		if p.helper, p.Address, err = startListener(roleProvider, p.CAFile, t.messagePeriod.String()); err != nil {
+		if p.helper, p.Address, err = startListener(roleProvider, p.CAFile, a.messagePeriod.String(), string(a.chain)); err != nil {
 			return nil, err
 		}
 		a.providers = append(a.providers, p)
@@ -67,7 +74,9 @@ func startAccountStage(ctx context.Context, s *stage, nodes int, t traffic) (_ *
 			return nil, err
 		}
 	}
-	s.Prepare = func(_ string, cmd *exec.Cmd) { cmd.Stdout = nil }
+	if !a.logsMessages {
+		s.Prepare = func(_ string, cmd *exec.Cmd) { cmd.Stdout = nil }
+	}
 	for i := range nodes {
 		if _, err := s.Start(ctx, nodeID(i), "--ttl="+workloadTTL, "--balance=off", "--secret-dir="+s.Dir); err != nil {
 			return nil, err
@@ -101,7 +110,7 @@ func (p *providerProcess) call(ctx context.Context, path string, answer any) err
 }
 
 // providerCounts are sums over all providers; see provider.Counts.
-type providerCounts struct{ open, handshakes, served, spent int }
+type providerCounts struct{ open, handshakes, served, spent, resumed, messages int }
 
 func (a *accountStage) readCounts(ctx context.Context) (sum providerCounts, err error) {
 	for _, p := range a.providers {
@@ -109,7 +118,10 @@ func (a *accountStage) readCounts(ctx context.Context) (sum providerCounts, err 
 		if err := p.call(ctx, "/counts", &c); err != nil {
 			return sum, fmt.Errorf("read the provider's counts: %w", err)
 		}
-		sum = providerCounts{sum.open + c.Open, sum.handshakes + c.Attempts[provider.Handshakes], sum.served + c.Served[provider.Handshakes], sum.spent + c.Spent}
+		sum = providerCounts{
+			sum.open + c.Open, sum.handshakes + c.Attempts[provider.Handshakes], sum.served + c.Served[provider.Handshakes],
+			sum.spent + c.Spent, sum.resumed + c.Resumed, sum.messages + c.Messages,
+		}
 	}
 	return sum, nil
 }
@@ -142,6 +154,15 @@ func (a *accountStage) timeConnections(ctx context.Context, added, open int, cau
 
 // addAccounts links accounts until there are n, and returns the time until all are connected.
 func (a *accountStage) addAccounts(ctx context.Context, n int) (time.Duration, error) {
+	specs, err := a.newSpecs(n)
+	if err != nil {
+		return 0, err
+	}
+	return a.timeConnections(ctx, len(specs), n, func() error { return a.PutAll(ctx, specs) })
+}
+
+// newSpecs returns the specs, by path, that raise the number of accounts to n, and counts them as linked.
+func (a *accountStage) newSpecs(n int) (map[string]string, error) {
 	specs := map[string]string{}
 	for ; a.accounts < n; a.accounts++ {
 		id := fmt.Sprint("account-", a.accounts)
@@ -149,11 +170,11 @@ func (a *accountStage) addAccounts(ctx context.Context, n int) (time.Duration, e
 		spec["ping"] = provider.Spec{"interval": a.pingInterval.String()}
 		text, err := json.Marshal(spec)
 		if err != nil {
-			return 0, err
+			return nil, err
 		}
 		specs[cluster.ResourcePath(cluster.Key{Kind: "websocket", ID: id})] = string(text)
 	}
-	return a.timeConnections(ctx, len(specs), n, func() error { return a.PutAll(ctx, specs) })
+	return specs, nil
 }
 
 // killNode kills the first node's worker, and returns how many accounts it held and the time until they are connected.

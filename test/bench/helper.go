@@ -28,7 +28,7 @@ const (
 	roleRecorder = "recorder" // argument: the file to write its CA certificate to
 	roleReceiver = "receiver"
 	roleDialer   = "dialer"   // arguments: name prefix, address, count
-	roleProvider = "provider" // argument: the file to write its CA certificate to
+	roleProvider = "provider" // arguments: the file to write its CA certificate to, message period, chain
 	roleClient   = "client"   // arguments: see runPlainClient
 )
 
@@ -59,7 +59,7 @@ func runRole(args []string) bool {
 	case roleProvider:
 		period, err := time.ParseDuration(args[2])
 		exitOnError(err)
-		s, err := provider.Start(provider.Config{CAFile: args[1], Period: period})
+		s, err := provider.Start(provider.Config{CAFile: args[1], Period: period, Chain: provider.Chain(args[3])})
 		exitOnError(err)
 		fmt.Println(s.Site.Address)
 		_, _ = io.Copy(io.Discard, os.Stdin)

@@ -189,6 +189,14 @@ var parts = []part{
 		fleet: measureAccounts,
 	},
 	{
+		name: "accounts-cost", description: "CPU time of an account's start, idle minute and failover, with an RSA and an ECDSA chain", sizes: []int{2_400},
+		scenarios: accountCostScenarios,
+	},
+	{
+		name: "accounts-starved", description: "linked accounts on a node with 0.012 cores for five minutes; not run by default", sizes: []int{2_300},
+		fleet: measureStarvedNode, optional: true,
+	},
+	{
 		name: "accounts-growth", description: "CPU time and memory per linked account, beside a tenth as many; not run by default", sizes: []int{50_000},
 		fleet: measureAccountGrowth, optional: true,
 	},
