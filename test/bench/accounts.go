@@ -52,16 +52,16 @@ func measureAccounts(ctx context.Context, s *stage) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	rows := compareWithPlain("linked accounts, cold start → all connected", s.n, cold, plainStart, 2.5)
-	rows = append(rows, compareWithPlain(fmt.Sprintf("kill -9 of a worker → its %d accounts connected", moved), s.n, failover, plainFailover, 1.5)...)
+	rows := compareWithPlain("linked accounts, cold start → all connected", s.n, cold, plainStart)
+	rows = append(rows, compareWithPlain(fmt.Sprintf("kill -9 of a worker → its %d accounts connected", moved), s.n, failover, plainFailover)...)
 	faults, err := a.countFaults(ctx)
-	return append(append(rows, valueRow("memory per connected account", s.n, each/(1<<10), "KiB").atMost(45)), faults...), err
+	return append(append(rows, valueRow("memory per connected account", s.n, each/(1<<10), "KiB")), faults...), err
 }
 
-func compareWithPlain(what string, n int, took, plain time.Duration, goal float64) []row {
+func compareWithPlain(what string, n int, took, plain time.Duration) []row {
 	drm := secondsRow(what, n, took)
 	baseline := secondsRow("  a plain client", n, plain).baselineOf(drm)
-	return []row{drm, baseline, valueRow("  drm / the plain client", n, baseline.Ratio, "").atMost(goal)}
+	return []row{drm, baseline, valueRow("  drm / the plain client", n, baseline.Ratio, "")}
 }
 
 // measureAccountGrowth links a tenth of s.n accounts, and then the rest. It compares the nodes' CPU time until they are

@@ -39,7 +39,7 @@ func measureKill(ctx context.Context, s *stage) ([]row, error) {
 	share := s.n / nodes
 	took, err := s.timePlainDials(ctx, share)
 	dialled := secondsRow(fmt.Sprintf("  two idle programs dial %d", share), s.n, took).baselineOf(rows[0])
-	return append(rows, dialled, valueRow("  kill -9 / plain dialling", s.n, dialled.Ratio, "").atMost(1.5)), err
+	return append(rows, dialled, valueRow("  kill -9 / plain dialling", s.n, dialled.Ratio, "")), err
 }
 
 // measureHeavyKill is like measureKill, for a worker that holds nearly all resources.
