@@ -17,5 +17,6 @@
 //   - No refresh token and no lease is lost.
 //
 // Further scenarios flood connections that are already open (flood.go). The node must keep its leases, its connections
-// and its messages, say that it lacks CPU time, and stay within its memory, sockets included (memory.go).
+// and its messages, say that it lacks CPU time, and stay within its memory, sockets included (memory.go). In
+// starved.go, it must keep them with far less CPU time than its pings need.
 package overload

@@ -52,6 +52,10 @@ func TestOverload(t *testing.T) {
 			})
 		}
 	}
+	t.Run("starved-websockets", func(t *testing.T) {
+		t.Parallel()
+		playStarvation(t, program)
+	})
 	// These scenarios run alone. Their server would keep the providers in this process from the CPU for seconds.
 	t.Run("memory-websockets", func(t *testing.T) { playFullBuffers(t, program) })
 	for _, k := range []*kind{websockets, streams} {

@@ -56,7 +56,7 @@ func startStage(t *testing.T, program string, sc scenario) *stage {
 	s.fleet, err = fleet.New(fleet.Config{
 		Program: program, Dir: t.ArtifactDir(), Client: etcdtest.Client(t, etcd.Endpoints()), Prefix: "/drm/",
 		Flags:   []string{"--ttl=30s", "--balance=off", "--log-level=info", fleet.WaitForEtcdFlag},
-		Prepare: func(_ string, cmd *exec.Cmd) { prepareNode(cmd) },
+		Prepare: func(_ string, cmd *exec.Cmd) { prepareNode(cmd); cmd.Stdout = nil },
 	})
 	must(t, err)
 	t.Cleanup(s.fleet.Close)
@@ -81,22 +81,16 @@ func startStage(t *testing.T, program string, sc scenario) *stage {
 // really let requests time out.
 func prepareNode(cmd *exec.Cmd, env ...string) {
 	nice := exec.Command("nice", append([]string{"-n", "5", cmd.Path}, cmd.Args[1:]...)...)
-	cmd.Path, cmd.Args, cmd.Stdout = nice.Path, nice.Args, nil
+	cmd.Path, cmd.Args = nice.Path, nice.Args
 	cmd.Env = append(append(cmd.Env, "GOMAXPROCS=1"), env...)
 }
 
 // throttle lets a process run and stand still in turns until the test ends, as a container's CPU limit does.
 func throttle(t *testing.T, signal func(syscall.Signal), running, stopped time.Duration) {
-	ctx, cancel := context.WithCancel(t.Context())
-	var throttling sync.WaitGroup
-	throttling.Go(func() {
-		for times.Sleep(ctx, running) == nil {
-			signal(syscall.SIGSTOP)
-			_ = times.Sleep(ctx, stopped) // the loop checks ctx
-			signal(syscall.SIGCONT)
-		}
-	})
-	t.Cleanup(func() { cancel(); throttling.Wait() })
+	t.Cleanup(fleet.Throttle(t.Context(), signal, func(ctx context.Context) time.Duration {
+		_ = times.Sleep(ctx, running) // Throttle checks ctx
+		return stopped
+	}))
 }
 
 // putSpecs writes a new edition of all specs.
