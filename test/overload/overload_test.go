@@ -52,10 +52,14 @@ func TestOverload(t *testing.T) {
 			})
 		}
 	}
-	t.Run("starved-websockets", func(t *testing.T) {
-		t.Parallel()
-		playStarvation(t, program)
-	})
+	for _, k := range []*kind{websockets, streams, redisStreams} {
+		if k == websockets || *allFlag {
+			t.Run("starved-"+k.name, func(t *testing.T) {
+				t.Parallel()
+				playStarvation(t, program, k)
+			})
+		}
+	}
 	// These scenarios run alone. Their server would keep the providers in this process from the CPU for seconds.
 	t.Run("memory-websockets", func(t *testing.T) { playFullBuffers(t, program) })
 	for _, k := range []*kind{websockets, streams} {

@@ -3,25 +3,41 @@
 package overload
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/drm-cluster/drm/test/provider"
+	"github.com/drm-cluster/drm/test/redistest"
 )
 
-// playStarvation gives a node far less CPU time than the pings of its websockets need. One round of them takes longer
-// than a renewal may, and the provider needs a TTL to send the messages that the test waits for.
-func playStarvation(t *testing.T, program string) {
+// playStarvation gives a node far less CPU time than its feeds need for their pings, comments or empty reads. One round
+// of those takes longer than a renewal may, and the messages that the test waits for take about a TTL.
+func playStarvation(t *testing.T, program string, k *kind) {
 	const feeds, cores = 4000, 0.015
-	server, err := provider.Start(provider.Config{Period: time.Minute})
-	must(t, err)
-	t.Cleanup(server.Close)
 	f := startFlood(t, program)
-	f.putCopies(websockets, "feed", feeds, provider.Spec{"url": server.Site.URL("ws", "/ws/feed"), "ping": provider.Spec{"interval": "2s"}})
-	f.awaitCount("the feeds connect", feeds, func() int64 { return int64(server.ReadCounts().Open) })
+	publish := func() {}
+	if k == redisStreams {
+		server := redistest.Start(t)
+		f.putCopies(k, "feed", feeds, provider.Spec{"url": server.URL(), "mode": "stream", "stream": provider.Spec{"key": "s", "block": "2s"}})
+		f.awaitCount("the feeds connect", feeds, func() int64 { return int64(strings.Count(fmt.Sprintf("%s", server.Do("CLIENT", "LIST")), "cmd=x")) })
+		publish = func() { server.Do("XADD", "s", "*", marker, 1) }
+	} else {
+		server, err := provider.Start(provider.Config{Period: time.Minute})
+		must(t, err)
+		t.Cleanup(server.Close)
+		spec := provider.Spec{"url": server.Site.URL("ws", "/ws/feed"), "ping": provider.Spec{"interval": "2s"}}
+		if k == streams {
+			spec = provider.Spec{"url": server.Site.URL("http", "/sse/feed?comments"), "stream": "sse", "transform": "{" + marker + ": data.seq}"}
+		}
+		f.putCopies(k, "feed", feeds, spec)
+		f.awaitCount("the feeds connect", feeds, func() int64 { return int64(server.ReadCounts().Open) })
+	}
 
 	t.Cleanup(f.node.Worker.LimitCPU(t.Context(), cores))
 	countDelivered := func() int64 { return int64(strings.Count(f.node.Log(), marker)) } // the log has standard output too
-	f.awaitCount("the messages arrive", countDelivered()+feeds/2, countDelivered)
+	want := countDelivered() + feeds/2
+	publish()
+	f.awaitCount("the messages arrive", want, countDelivered)
 }
