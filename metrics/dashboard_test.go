@@ -99,7 +99,7 @@ var overview = []struct {
 
 // The queries in the manual's tables are valid.
 func TestDocumentedQueries(t *testing.T) {
-	text, err := os.ReadFile(manual)
+	text, err := os.ReadFile(reference)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +110,7 @@ func TestDocumentedQueries(t *testing.T) {
 		}
 	}
 	if len(queries) < 10 {
-		t.Fatalf("%s has only %d queries", manual, len(queries))
+		t.Fatalf("%s has only %d queries", reference, len(queries))
 	}
 	checkQueries(t, queries)
 }
