@@ -64,7 +64,7 @@ func (n *Node) Close() error {
 func (n *Node) Handler() http.Handler { return n.core().Handler() }
 
 // Probes returns an HTTP handler for only the health checks and metrics, for a port on which the API must not be
-// exposed.
+// exposed. It accepts any host name.
 //
 // A node with handlers is ready once Run has joined the cluster. A node without any, as for Cron or Lock alone, is
 // ready while etcd answers. Therefore register handlers before serving Probes or Handler.

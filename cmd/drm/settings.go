@@ -92,7 +92,7 @@ func (s *settings) defineFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.listen, "listen", defaultListen, "listen address for the HTTP API, web page, health checks and metrics")
 	f.StringVar(&s.environment, "environment", "", "environment name in the web page's header, optionally with a colour: production=red; with red, you must type a node's name to confirm a drain")
 	s.httpSettings.defineFlags(f)
-	f.Var(&s.hosts, "allow-host", "additional host names to accept in the HTTP Host header, comma-separated")
+	f.Var(&s.hosts, "allow-host", "additional host names that --listen accepts in the HTTP Host header, comma-separated")
 	f.StringVar(&s.debugListen, "debug-listen", "", "loopback listen address for pprof (default: none)")
 	f.DurationVar(&s.ttl, "ttl", node.DefaultTTL, "lease TTL, which bounds failover from a lost machine (see --takeover); raised to outlast an etcd election if the election timeout is above 1s")
 	s.takeover = takeoverEarly

@@ -390,10 +390,11 @@ func TestProbes(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := newNode()
-	url := "http://" + serveForTest(t, NewProbes(Options{
+	probes := NewProbes(Options{
 		Cluster: n.cluster(), Control: n.control(control.Config{}), Node: "a", Access: access,
 		Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "up 1") }), //nolint:errcheck // the client looks
-	}))
+	})
+	url := "http://" + serveForTest(t, probes)
 	for path, want := range map[string]string{
 		"/metrics": "up 1", "/healthz": "ok", "/readyz": "ok", "/": "GET /metrics", "/v1/cluster": "there is nothing at", "/v1/events/orders": "there is nothing at",
 	} {
@@ -403,6 +404,18 @@ func TestProbes(t *testing.T) {
 	}
 	if body := fetch(url + "/"); strings.Contains(body, "/v1/") {
 		t.Errorf("the list has more than there is:\n%s", body)
+	}
+	// Any host name is accepted, so no route of the API may be served here.
+	public := []string{"/{$}", "/metrics", "/healthz", "/livez", "/-/healthy", "/readyz", "/-/ready"}
+	for _, r := range newServer(Options{Control: n.control(control.Config{}), Metrics: probes, Access: access, Dev: true}).routes() {
+		answer, want := httptest.NewRecorder(), http.StatusNotFound
+		if slices.Contains(public, r.path) {
+			want = http.StatusOK
+		}
+		probes.ServeHTTP(answer, httptest.NewRequest(r.method, "http://drm-1.example"+strings.TrimSuffix(r.path, "{$}"), nil))
+		if answer.Code != want {
+			t.Errorf("%s %s under a host name: status %d, want %d", r.method, r.path, answer.Code, want)
+		}
 	}
 }
 

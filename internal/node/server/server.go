@@ -92,7 +92,7 @@ func New(o Options) http.Handler {
 }
 
 // NewProbes returns a handler of only the health and metrics routes, for a separate listener. It requires no
-// authentication.
+// authentication, and accepts any host name.
 func NewProbes(o Options) http.Handler {
 	s := newServer(o)
 	s.probesOnly = true
@@ -140,8 +140,8 @@ func newServer(o Options) *server {
 	return s
 }
 
-// newHandler returns the handler of routes, wrapped in authorization, cross-origin protection, the host check,
-// security headers and the audit log.
+// newHandler returns the handler of routes, wrapped in authorization, cross-origin protection, security headers and
+// the audit log. Unless it serves only probes, it also checks the host name.
 func (s *server) newHandler(routes []route) http.Handler {
 	s.served = routes
 	mux := http.NewServeMux()
@@ -155,15 +155,17 @@ func (s *server) newHandler(routes []route) http.Handler {
 	}
 	mux.HandleFunc("/", s.notFound)
 
+	// A page of another origin must not write through the browser of a user who can reach this node.
+	crossOrigin := http.NewCrossOriginProtection()
+	crossOrigin.SetDenyHandler(http.HandlerFunc(s.denyCrossOrigin))
+	handler := crossOrigin.Handler(s.markStale(mux))
 	if !s.probesOnly {
 		for _, name := range page.Files {
 			mux.HandleFunc("GET /"+name, func(w http.ResponseWriter, _ *http.Request) { s.logResponseError(page.File(w, name)) })
 		}
+		handler = newHostCheck(append([]string{s.Node}, s.AllowedHosts...), handler)
 	}
-	// A page of another origin must not write through the browser of a user who can reach this node.
-	crossOrigin := http.NewCrossOriginProtection()
-	crossOrigin.SetDenyHandler(http.HandlerFunc(s.denyCrossOrigin))
-	return s.withAuditLog(withSecurityHeaders(newHostCheck(append([]string{s.Node}, s.AllowedHosts...), crossOrigin.Handler(s.markStale(mux)))))
+	return s.withAuditLog(withSecurityHeaders(handler))
 }
 
 type server struct {
