@@ -162,6 +162,37 @@ func suggestFlag(cmd *cobra.Command, err error) error {
 	return fmt.Errorf("%w%s", err, didYouMean("--"+unknown.GetSpecifiedName(), names))
 }
 
+// flagGroups lists the groups that follow a command's own flags in its help. A command has a group if it has the
+// group's first flag.
+var flagGroups = []struct{ title, flags string }{
+	{"the built-in kinds", "egress-allow-private egress-allow-loopback secret-dir sink-dir max-backlog resource-metrics"},
+	{"serving HTTP", "metrics-listen listen advertise allow-host access-file read-only listen-cert listen-key listen-client-ca node-cacert environment debug-listen"},
+	{"connecting to nodes", "token token-file node-cacert node-cert node-key"},
+	{"connecting to etcd", "endpoints prefix cacert cert key user password insecure-skip-tls-verify wait-for-etcd env-file"},
+}
+
+// withFlagGroups returns a usage function that hides the flags in flagGroups, calls printUsage, and then prints them.
+func withFlagGroups(printUsage func(*cobra.Command) error) func(*cobra.Command) error {
+	return func(cmd *cobra.Command) error {
+		text := ""
+		for _, g := range flagGroups {
+			names, group := strings.Fields(g.flags), new(pflag.FlagSet)
+			for _, name := range names {
+				if f := cmd.Flags().Lookup(name); f != nil && cmd.Flags().Lookup(names[0]) != nil {
+					group.AddFlag(new(*f))
+					f.Hidden = true
+				}
+			}
+			if group.HasAvailableFlags() {
+				text += "\nFlags for " + g.title + ":\n" + group.FlagUsages()
+			}
+		}
+		err := printUsage(cmd)
+		cmd.Print(text)
+		return err
+	}
+}
+
 // didYouMean returns a suffix for an error message that suggests the known name closest to name, or "" if none is
 // close.
 func didYouMean(name string, known []string) string {

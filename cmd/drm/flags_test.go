@@ -4,6 +4,7 @@ package main
 
 import (
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -77,5 +78,22 @@ func TestSpacesInLists(t *testing.T) {
 	cfg, err := lease.FromEnv(func(name string) (string, bool) { return env[name], true })
 	if err != nil || strings.Join(cfg.Endpoints, ",") != "https://a:1,https://b:2" {
 		t.Errorf("ETCDCTL_ENDPOINTS is read as %q: %v", cfg.Endpoints, err)
+	}
+}
+
+// The help of each command lists every visible flag once, and those for connecting to etcd last.
+func TestHelpGroupsFlags(t *testing.T) {
+	for _, cmd := range newRoot(process{}).Commands() {
+		_, help, _ := callDRM(nil, "help", cmd.Name())
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			lines := regexp.MustCompile(`(?m)^  (-\w,|   ) --`+f.Name+` `).FindAllString(help, -1)
+			if f.Hidden && len(lines) != 0 || !f.Hidden && len(lines) != 1 {
+				t.Errorf("drm %s --help lists --%s %d times", cmd.Name(), f.Name, len(lines))
+			}
+		})
+		_, etcd, _ := strings.Cut(help, "\nFlags for connecting to etcd:\n")
+		if cmd.Flags().Lookup("endpoints") != nil && (!strings.HasPrefix(etcd, "      --endpoints ") || strings.Contains(etcd, "\n\n")) {
+			t.Errorf("drm %s --help does not end with the flags for etcd:\n%s", cmd.Name(), help)
+		}
 	}
 }

@@ -153,6 +153,7 @@ func newRoot(p process) *cobra.Command {
 	root.SetOut(p.stdout)
 	root.SetErr(p.stderr)
 	root.SetFlagErrorFunc(suggestFlag)
+	root.SetUsageFunc(withFlagGroups(root.UsageFunc()))
 	addGroup(root, "Development:", newDev(p), newValidate(p), newSchema(p), newReceive(p))
 	addGroup(root, "Running nodes:", newRun(p), newHealthcheck(p), newDoctor(p), newBench(p))
 	addGroup(root, "Running your own commands:", newExec(p), newWork(p))

@@ -21,12 +21,11 @@ func newRun(p process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run",
 		Short: "Run a node",
-		Long: "Run a node. This process becomes a small supervisor, and starts a worker process that holds the\n" +
-			"resources.\n\n" +
-			"If the worker crashes, the supervisor kills its remaining processes and ends its term in etcd within\n" +
-			"milliseconds, so other nodes take over immediately. Restarting is left to systemd, Docker or\n" +
-			"Kubernetes. If the supervisor is killed, the worker hands off all resources. Only if both die does\n" +
-			"failover wait for a timeout; see --takeover.",
+		Long: "Run a node. A node claims its share of the resources in etcd, such as websockets, polls and webhooks,\n" +
+			"and runs them. It takes over when another node dies. Start one on each machine, with the same etcd.\n\n" +
+			"A node is two processes: a small supervisor, and a worker that holds the resources. If either dies,\n" +
+			"other nodes take over immediately. Only if both die does failover wait for a timeout; see --takeover.\n" +
+			"Restarting is left to systemd, Docker or Kubernetes.",
 		Example: "  drm run --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 --zone eu-1a --label disk=ssd\n" +
 			"  ETCDCTL_ENDPOINTS=https://etcd:2379 DRM_NODE=a drm run",
 		Args:        cobra.NoArgs,
