@@ -20,6 +20,7 @@ import (
 	"github.com/drm-cluster/drm/internal/cli/specfile"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/lease"
 )
 
 func newPut(p process) *cobra.Command {
@@ -65,6 +66,7 @@ func newPut(p process) *cobra.Command {
 				if err := o.control.Put(ctx, key, spec); err != nil {
 					return err
 				}
+				o.warnOfUnservedKind(ctx, key)
 				_, err := fmt.Fprintf(o.stdout, "%s is put\n", key)
 				return err
 			})
@@ -74,6 +76,23 @@ func newPut(p process) *cobra.Command {
 	cmd.Flags().StringVarP(&file, "file", "f", "-", "file with the spec, or - for standard input")
 	_ = cmd.Flags().SetAnnotation("file", unboundFlag, []string{"a DRM_FILE that is set for drm apply must not replace the spec"})
 	return cmd
+}
+
+// warnOfUnservedKind warns if no node runs the kind of key. It reads only the nodes, because a snapshot grows with the
+// cluster. It ignores errors, because a user may be allowed only to write.
+func (o *operator) warnOfUnservedKind(ctx context.Context, key cluster.Key) {
+	var served []string
+	err := o.control.Store().List(ctx, lease.Range{Below: cluster.NodePath(""), Few: true}, func(b cluster.Batch) error {
+		for _, r := range b.Records {
+			var n cluster.Node
+			_ = json.Unmarshal(r.Value, &n) // a malformed key is no node
+			served = append(served, n.Kinds...)
+		}
+		return nil
+	})
+	if err == nil && !slices.Contains(served, key.Kind) {
+		o.warn(fmt.Sprintf("%s will not run until a node runs the kind %s%s", key, key.Kind, didYouMean(key.Kind, served)))
+	}
 }
 
 func newEdit(p process) *cobra.Command {

@@ -31,6 +31,20 @@ func TestPutPauseRemove(t *testing.T) {
 	d.expectRun("", exitOK, "ticker/btc is removed", "delete", "ticker/btc")
 }
 
+func TestPutWarnsOfAKindThatNoNodeRuns(t *testing.T) {
+	t.Parallel()
+	d := newTestCLI(t)
+	d.put("nodes/a", `{"kinds":["ticker"],"weight":100,"planners":[1],"term":7}`)
+	for name, want := range map[string]string{
+		"ticker/a": "",
+		"tickr/a":  "drm: tickr/a will not run until a node runs the kind tickr; did you mean ticker?\n",
+	} {
+		if code, stdout, stderr := callDRM(d.env, "put", name, "{}"); code != exitOK || stdout != name+" is put\n" || stderr != want {
+			t.Errorf("drm put %s: code %d, output %q and %q; want the warning %q", name, code, stdout, stderr, want)
+		}
+	}
+}
+
 func TestPutFromAFile(t *testing.T) {
 	t.Parallel()
 	d, file := newTestCLI(t), t.TempDir()+"/spec.yaml"
