@@ -158,7 +158,8 @@ func (c *getCommand) checkKind(s *cluster.Snapshot) error {
 	for _, info := range s.Resources("") {
 		known[info.Kind] = true
 	}
-	return fmt.Errorf("unknown kind %s: no node runs it, and no such resources exist%s", c.kind, didYouMean(c.kind, slices.Sorted(maps.Keys(known))))
+	hint := cmp.Or(foreignKinds[strings.TrimSuffix(c.kind, "s")], didYouMean(c.kind, slices.Sorted(maps.Keys(known))))
+	return fmt.Errorf("unknown kind %s: no node runs it, and no such resources exist%s", c.kind, hint)
 }
 
 // malformedKeysOfKind returns the malformed keys that have kind as a path segment, or all of them if kind is empty.

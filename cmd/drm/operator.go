@@ -210,7 +210,7 @@ func (o *operator) unknownResourceError(s *cluster.Snapshot, key cluster.Key) er
 	}
 	kind, hint := key.Kind, ""
 	if ids[kind] == nil {
-		kind = nearest.Name(kind, slices.Sorted(maps.Keys(ids)))
+		kind, hint = nearest.Name(kind, slices.Sorted(maps.Keys(ids))), foreignKinds[strings.TrimSuffix(kind, "s")]
 	}
 	const maxCandidates = 10_000 // bounds the search for a similar name
 	if id := nearest.Name(key.ID, ids[kind][:min(len(ids[kind]), maxCandidates)]); id != "" {

@@ -39,3 +39,9 @@ func checkForeignCommand(word string) error {
 	}
 	return nil
 }
+
+// foreignKinds has the end of an error message for words that users of kubectl give as a kind, in the singular.
+var foreignKinds = map[string]string{
+	"node":     "; to list the nodes, use drm nodes",
+	"resource": "; to list all resources, use drm get without an argument",
+}
