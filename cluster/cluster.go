@@ -278,6 +278,9 @@ func (s *Shared) decode(spec []byte) error {
 		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 			return fmt.Errorf("it is a %s; it must be a JSON object", strings.Replace(wrong.Value, "array", "list", 1))
 		}
+		if !bytes.HasPrefix(bytes.TrimSpace(spec), []byte("{")) {
+			return errors.New("it does not begin with {; if it is YAML, use drm put, which converts it to JSON")
+		}
 		return err
 	}
 	for _, field := range []struct {

@@ -28,6 +28,8 @@ func explainSyntaxError(read, rest []byte, err error) string {
 	case r >= utf8.RuneSelf && strings.HasPrefix(err.Error(), "invalid character"):
 		_, where, _ := strings.Cut(err.Error(), "' ")
 		return fmt.Sprintf("invalid character %q %s", r, where)
+	case !bytes.HasPrefix(bytes.TrimSpace(slices.Concat(read, rest)), []byte("{")):
+		return "it does not begin with {; if it is YAML, use drm put, which converts it to JSON"
 	}
 	return err.Error()
 }

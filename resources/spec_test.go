@@ -66,6 +66,8 @@ func TestDecodeErrorMessages(t *testing.T) {
 		"{\"url\": \"a\",\n}":               "line 2, column 1: the spec is not JSON: trailing comma before }; remove it",
 		"{\"codes\": [1, ]}":                "trailing comma before ]",
 		"{\n// a\n}":                        "line 2, column 1: the spec is not JSON: comments are not allowed; remove this one",
+		"url: a\n":                          "line 1, column 1: the spec is not JSON: it does not begin with {; if it is YAML, use drm put",
+		" {":                                "is not JSON: unexpected end",
 		"{ü: 1}":                            `invalid character 'ü' looking for beginning of object key`,
 		"{\"url\": \"a ${B} c\"}":           `url has a ${…} placeholder, which is not expanded in this field`,
 		"{\"labels\": {\"a\": \"${B}\"}}":   `labels.a has a ${…}`,

@@ -51,6 +51,18 @@ func TestGetAndValidateReportTheSameError(t *testing.T) {
 	}
 }
 
+// YAML that was put with etcdctl is named in the error, for built-in kinds and others.
+func TestGetOfYAML(t *testing.T) {
+	t.Parallel()
+	d := newTestCLI(t)
+	for _, name := range []string{"websocket/a", "ticker/a"} {
+		for _, spec := range []string{"url: wss://a.example/\n", "---\nurl: wss://a.example/\n", "# trades\ntimeout: 1s\n"} {
+			d.put("resources/"+name, spec)
+			d.expectRun("", exitOK, "if it is YAML, use drm put", "get", name)
+		}
+	}
+}
+
 // A key of one megabyte does not widen every row of the table.
 func TestGetOfALongKey(t *testing.T) {
 	t.Parallel()
