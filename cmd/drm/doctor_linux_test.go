@@ -454,6 +454,7 @@ func TestDoctorOfResources(t *testing.T) {
 	code, of := callDoctor(t, s.env)
 	expectFinding(t, of("invalid"), diagnose.Warning, "1 invalid spec, such as websocket/broken")
 	expectFinding(t, of("unassigned"), diagnose.Critical, "1 resource without a holder, such as job/a: kind")
+	expectFinding(t, of("resources"), diagnose.OK, "troubled: 2 invalid or unassigned resources")
 	if code != 2 {
 		t.Errorf("code %d while nothing runs, want 2", code)
 	}

@@ -74,8 +74,7 @@ func (d *doctor) checkResources(ctx context.Context, s *cluster.Snapshot) {
 		d.addFinding("resources", Unknown, "", "the phase of %s is unknown, such as %s", terminal.Count(len(unknown), "resource"), unknown.describeFirst())
 		return
 	}
-	held := all.filterByState("-invalid").filter(func(r *control.Resource) bool { return r.Holder != "" })
-	d.checkTroubled(held, info.Nodes)
+	d.checkTroubled(all, info.Nodes)
 }
 
 // checkInvalid warns of rejected specs and unusable keys.
@@ -121,7 +120,8 @@ func (d *doctor) awaitAnyClaim(ctx context.Context, waiting resourceSet) bool {
 }
 
 // checkTroubled counts the troubled ones among the held resources, and warns if they are many, or gather on a node.
-func (d *doctor) checkTroubled(held resourceSet, nodes []cluster.NodeInfo) {
+func (d *doctor) checkTroubled(reports resourceSet, nodes []cluster.NodeInfo) {
+	held := reports.filterByState("-invalid").filter(func(r *control.Resource) bool { return r.Holder != "" })
 	troubled := held.filterByState("troubled")
 	failing := troubled.filter(func(r *control.Resource) bool { return !slices.Contains(accountStates, r.State) })
 	findHolder := func(r *control.Resource) string { return r.Holder }
@@ -138,7 +138,11 @@ func (d *doctor) checkTroubled(held resourceSet, nodes []cluster.NodeInfo) {
 		}
 	}
 	if len(troubled) == 0 {
-		d.addFinding("resources", OK, "", "%s held, and none is troubled", terminal.Count(len(held), "resource"))
+		rest := ", and none is troubled"
+		if n := len(reports.filterByState("troubled")); n > 0 { // other findings warn of these
+			rest = " with a valid spec; troubled: " + terminal.Count(n, "invalid or unassigned resource")
+		}
+		d.addFinding("resources", OK, "", "%s held%s", terminal.Count(len(held), "resource"), rest)
 		return
 	}
 	state, all, examples := OK, share{len(troubled), len(held)}, troubled
