@@ -326,7 +326,7 @@ var moveReasons = map[string]string{
 	cluster.CauseBalance: "to even out the load",
 	cluster.CauseReturn:  "back to their previous nodes",
 	cluster.CausePlace:   "to nodes that they require or prefer",
-	cluster.CauseTrial:   "they failed on their previous nodes",
+	cluster.CauseTrial:   "after failing on the previous node",
 }
 
 // handoffEntry returns the entry for a resource that has moved directly to another node, by a hand-off or by a takeover

@@ -266,7 +266,7 @@ func TestCauses(t *testing.T) {
 			r.settle() // the move follows four random backoffs, which alone can take 2+4+8+16 s
 			r.writeKey("resources/x/r1", `{}`)
 		}, []string{
-			"put changed: r1 b", "trouble its r1 is refused: r1 b", "balanced they failed on their previous nodes: r1 b>a",
+			"put changed: r1 b", "trouble its r1 is refused: r1 b", "balanced after failing on the previous node: r1 b>a",
 			"put changed: r1 a", "recovered its r1 is refused: r1 a",
 		}},
 		"a claim is deleted": {func(r *rig) { r.writeKey("claims/x/r1", "") }, []string{"freed their claims were deleted by hand, or by a deposed leader of etcd: r1 b"}},
