@@ -296,7 +296,7 @@ func (d *devCluster) printBanner() {
 
 // hints returns the example commands at the end of the banner.
 func (d *devCluster) hints() string {
-	n, endpoints := d.nodes[0], ""
+	n, endpoints := d.nodes[len(d.nodes)-1], "" // the node to kill; the first one serves the web page
 	if d.etcdAddress != DefaultEtcdAddress {
 		endpoints = " --endpoints=" + d.etcdAddress
 	}
@@ -314,8 +314,8 @@ In another terminal, create a resource, see which node holds it, and remove it:
 To try webhooks, start a receiver; it prints the next steps:
   %[5]s receive
 
-Kill a node to watch failover; %[4]s:
-`, endpoints, d.demoServer.address, n.listen, again, programName())
+Kill %[6]s to watch failover; %[4]s:
+`, endpoints, d.demoServer.address, d.nodes[0].listen, again, programName(), n.name)
 	worker, supervisor := strconv.Itoa(n.worker), strconv.Itoa(n.supervisor.PID)
 	if n.worker == 0 {
 		worker = "WORKER" // "kill -9 0" would end the user's own process group

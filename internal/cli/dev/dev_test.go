@@ -25,3 +25,14 @@ func TestBannerNeverSuggestsKillingPidZero(t *testing.T) {
 		t.Errorf("want a banner without the worker's pid once the node has exited, got:\n%s", got)
 	}
 }
+
+// The banner suggests killing a node other than the first, whose address it gives for the web page.
+func TestBannerSparesTheNodeOfThePage(t *testing.T) {
+	d := &devCluster{demoServer: &demoServer{}, nodes: []*devNode{
+		{name: "node-1", worker: 11, supervisor: &supervise.Child{PID: 10}},
+		{name: "node-2", worker: 21, supervisor: &supervise.Child{PID: 20}},
+	}}
+	if got := d.hints(); !strings.Contains(got, "Kill node-2 ") || !strings.Contains(got, "kill -9 20 21 ") {
+		t.Errorf("want commands that kill node-2, got:\n%s", got)
+	}
+}
