@@ -200,7 +200,7 @@ groups:
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmnoterm
 
       - alert: DrmLoopStuck
-        expr: time() - (drm_stats_timestamp_seconds > 0) > 30
+        expr: timestamp(drm_stats_timestamp_seconds) - (drm_stats_timestamp_seconds > 0) > 30
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -336,6 +336,15 @@ tests:
               description: "Save /debug/pprof/goroutine?debug=2 from the node's debug listener, restart the node, and report the bug."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/reference/runbooks.md#drmloopstuck
 
+  - name: a healthy loop is scraped rarely
+    interval: 3m
+    input_series:
+      - series: 'drm_stats_timestamp_seconds{job="drm", instance="a"}'
+        values: "1 180 360"
+    alert_rule_test:
+      - eval_time: 5m30s
+        alertname: DrmLoopStuck
+
   - name: specs are rejected
     interval: 15s
     input_series:
