@@ -4,10 +4,46 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/resources"
 )
+
+// Send delivers messages in order and blocks until each is accepted or abandoned. It counts abandoned messages and
+// reports them in a *RefusedError. If ctx ends first, it returns an *EndedError. Send does not retain the messages, so
+// it abandons whatever the target rejects. A Buffer first finds out whether the target rejects everything.
+func (s Sink) Send(ctx context.Context, messages []Message) error {
+	var refused RefusedError
+	done := 0
+	for batch := range slices.Chunk(messages, s.spec.Batch.Max) {
+		o, err := s.sendBatch(ctx, batch, time.Now())
+		if err != nil {
+			return &EndedError{Done: done, Err: err}
+		}
+		if len(o.rejected) > 0 {
+			refused = RefusedError{Messages: refused.Messages + len(o.rejected), Err: o.reason}
+			s.countAbandoned(batch[0], len(o.rejected))
+		}
+		done += len(batch)
+	}
+	if refused.Messages > 0 {
+		return &refused
+	}
+	return nil
+}
+
+// EndedError is returned by Send when ctx ended before all messages were accepted.
+type EndedError struct {
+	Done int   // leading messages that were accepted or abandoned; the outcome of the rest is unknown
+	Err  error // the cause of ctx
+}
+
+// Error returns the text of e.Err.
+func (e *EndedError) Error() string { return e.Err.Error() }
+
+// Unwrap returns e.Err.
+func (e *EndedError) Unwrap() error { return e.Err }
 
 // Pass sends the gap g, if not nil, and items directly to the sink. It returns when the sink has accepted them or ctx
 // ends. Pass is for resources that can read undelivered messages again and so need no queue; they must not use Push or
