@@ -16,11 +16,7 @@ var errOverBudget = fmt.Errorf("%w; this node's buffers have used up their memor
 
 // measureCost returns the memory of a queued item. Its element counts twice, because the queue grows by doubling.
 func (b *Buffer[T]) measureCost(item *T) int64 {
-	inQueue := int64(2 * unsafe.Sizeof(element[T]{}))
-	if a, ok := b.owner.(accountant[T]); ok {
-		return inQueue + int64(a.MeasureMemory(item))
-	}
-	return inQueue + int64(b.owner.Size(item))
+	return int64(2*unsafe.Sizeof(element[T]{})) + int64(b.owner.MeasureMemory(item))
 }
 
 // findCharge returns what the Buffer would take from the budget with count messages of the given total cost. One batch

@@ -43,10 +43,12 @@ type Owner[T any] interface {
 	Sent(seq uint64)                   // is notified that all messages up to seq are delivered or abandoned
 }
 
-// accountant is an Owner that accounts for every message, as the pipeline of the built-in kinds does.
-type accountant[T any] interface {
+// feedOwner is all that a Buffer needs from its resource, which accounts for every message. The pipeline of the
+// built-in kinds implements it.
+type feedOwner[T any] interface {
+	Owner[T]
 	// Since returns the earliest time at which the source may have sent an item, or the zero time if that is unknown.
-	Since(*T) time.Time
+	Since(item *T, arrivedAt time.Time) time.Time
 	// Lost receives the sequence numbers of messages that the buffer dropped or the sink abandoned. It is called before
 	// Sent covers those numbers.
 	Lost(first, last uint64)
@@ -80,9 +82,9 @@ type accountant[T any] interface {
 // Messages get their sequence numbers on delivery. Dropped messages and gaps consume numbers too, so a receiver can
 // detect a loss. A gap has the last of the numbers that it stands for.
 type Buffer[T any] struct {
-	Sink  Sink        // the destination; valid from Open to Close
+	Sink  Sink        // the destination; valid until Close
 	spec  *BufferSpec // nil: there is no limit, and only Flush starts a delivery
-	owner Owner[T]
+	owner feedOwner[T]
 	held  context.Context // ends with the claim; nothing may be sent afterwards
 
 	// Used only by the delivery goroutine or, for a lone message, under mu.
@@ -126,11 +128,15 @@ var ErrFull = errors.New("the sink is too slow: the buffer is full (buffer.on_fu
 
 var errClosed = errors.New("the run has ended")
 
-// Open opens the sink described by to. It must be called before any other method. An error inherited from the previous
-// run stays in the condition until the first send attempt.
-//
-// spec is nil for a resource whose source can wait. Its Push never blocks, and it calls Flush after each batch.
-func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, owner Owner[T]) {
+// OpenFeed is Open for the built-in kinds. The Buffer also judges the optional moves of their runs (move.go).
+func (b *Buffer[T]) OpenFeed(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, owner feedOwner[T]) {
+	b.open(set, to, spec, c, owner)
+	if guard := stall.FindGuard(b.held); guard != nil {
+		guard.SetJudge(b.judgeMove)
+	}
+}
+
+func (b *Buffer[T]) open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, owner feedOwner[T]) {
 	b.spec, b.owner, b.held = spec, owner, c.Held
 	b.exprDrops.since = &streakOrigin
 	if c.Past != nil && c.Past.Attempts > 0 {
@@ -140,9 +146,6 @@ func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, o
 		to = Spec{&sampleSpec{targetSpec: to.resolved(), run: run}}
 	}
 	b.Sink = set.Open(to, b.recordAttempt)
-	if _, ok := owner.(accountant[T]); ok && stall.FindGuard(b.held) != nil {
-		stall.FindGuard(b.held).SetJudge(b.judgeMove)
-	}
 }
 
 // Note queues a gap. A gap always fits, because adjacent gaps are merged.
@@ -269,10 +272,7 @@ func (b *Buffer[T]) findStart(e *element[T]) time.Time {
 	if e.gap != nil {
 		return e.gap.From
 	}
-	if a, ok := b.owner.(accountant[T]); ok {
-		return a.Since(&e.item)
-	}
-	return e.at
+	return b.owner.Since(&e.item, e.at)
 }
 
 // takeBatch waits up to batch.linger for more messages, and dequeues the next batch. An empty result means that the

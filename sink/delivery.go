@@ -110,7 +110,7 @@ func (b *Buffer[T]) appendMessages(messages []Message, batch []element[T]) []Mes
 		e := &batch[i]
 		m = origin
 		if e.gap != nil {
-			b.reportLost(b.seq+1, b.seq+e.gap.seqCount)
+			b.owner.Lost(b.seq+1, b.seq+e.gap.seqCount)
 			b.seq += e.gap.seqCount
 			e.seq = b.seq
 			if g := e.gap.toReport(); b.owner.Missed(g) {
@@ -144,7 +144,7 @@ func (b *Buffer[T]) replaceNameless(m *Message, e *element[T], name *nameTemplat
 	if err == nil {
 		return true
 	}
-	b.reportLost(e.seq, e.seq)
+	b.owner.Lost(e.seq, e.seq)
 	b.Sink.countAbandoned(*m, 1)
 	b.reportAbandoned(&RefusedError{Messages: 1, Err: err})
 	g := resources.Gap{From: b.findStart(e).UTC(), To: e.at.UTC(), Reason: err.Error()}
@@ -168,22 +168,13 @@ func (b *Buffer[T]) fillMessage(m *Message, e *element[T]) bool {
 	return true
 }
 
-// reportLost passes a range of lost sequence numbers to the owner, if the owner is an accountant.
-func (b *Buffer[T]) reportLost(first, last uint64) {
-	if a, ok := b.owner.(accountant[T]); ok {
-		a.Lost(first, last)
-	}
-}
-
 // refusalLogInterval is the minimum time between two log messages of a resource about refused messages.
 const refusalLogInterval = 10 * time.Minute
 
 // reportAbandoned tells the owner that the sink has abandoned messages. Owner.Refused is called at most once per
 // refusalLogInterval.
 func (b *Buffer[T]) reportAbandoned(refused *RefusedError) {
-	if a, ok := b.owner.(accountant[T]); ok {
-		a.Abandoned(refused)
-	}
+	b.owner.Abandoned(refused)
 	if b.refusalLoggedAt == nil || time.Since(*b.refusalLoggedAt) >= refusalLogInterval {
 		b.refusalLoggedAt = new(time.Now())
 		b.owner.Refused(refused)
@@ -198,8 +189,8 @@ func (d *delivery[T]) sendMessages(ctx context.Context, messages []Message, give
 	}
 	o, err := d.Sink.sendBatch(ctx, messages, giveUpFrom)
 	d.accepted = o.accepted
-	if a, ok := d.owner.(accountant[T]); ok && o.deadLetterErr != nil {
-		a.DeadLettered(o.deadLetterErr)
+	if o.deadLetterErr != nil {
+		d.owner.DeadLettered(o.deadLetterErr)
 	}
 	if len(o.rejected) > 0 {
 		d.reason = o.reason

@@ -7,8 +7,30 @@ import (
 	"slices"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/resources"
 )
+
+// Open opens the sink described by to. It must be called before any other method. An error inherited from the previous
+// run stays in the condition until the first send attempt.
+//
+// spec is nil for a resource whose source can wait. Its Push never blocks, and it calls Flush after each batch.
+func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, owner Owner[T]) {
+	b.open(set, to, spec, c, plainOwner[T]{owner})
+}
+
+// plainOwner adapts the Owner of another module's kind to feedOwner.
+type plainOwner[T any] struct{ Owner[T] }
+
+func (plainOwner[T]) Since(_ *T, arrivedAt time.Time) time.Time { return arrivedAt }
+func (plainOwner[T]) Lost(_, _ uint64)                          {}
+func (plainOwner[T]) Abandoned(*RefusedError)                   {}
+func (plainOwner[T]) DeadLettered(error)                        {}
+func (plainOwner[T]) MayBlock() bool                            { return true }
+func (o plainOwner[T]) MeasureMemory(item *T) int               { return o.Size(item) }
+func (o plainOwner[T]) DroppedOverBudget(error)                 { o.Dropped(resources.DropBufferFull, 1) }
+func (plainOwner[T]) DescribeBacklog() stall.Backlog            { return stall.Backlog{} }
 
 // Send delivers messages in order and blocks until each is accepted or abandoned. It counts abandoned messages and
 // reports them in a *RefusedError. If ctx ends first, it returns an *EndedError. Send does not retain the messages, so

@@ -77,7 +77,7 @@ func (h *httpSpec) open(set *Set) target {
 }
 
 // UseTokens makes the sink share the tokens of its resource's run, and keep the run's secrets out of gaps and dead
-// letters. Call it before Send.
+// letters. Call it before the first message.
 func (s *Sink) UseTokens(cache *tokens.Cache) {
 	s.secrets, s.retries.tokens = cache.Secrets, cache
 	if p, ok := s.target.(*httpTarget); ok {

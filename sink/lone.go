@@ -43,7 +43,7 @@ func (b *Buffer[T]) findGroup() *writeGroup {
 		return nil
 	}
 	target, shared := b.Sink.target.(groupTarget)
-	if owner, ok := b.owner.(accountant[T]); !shared || !ok || owner.MayBlock() {
+	if !shared || b.owner.MayBlock() {
 		return nil
 	}
 	return target.findGroup()

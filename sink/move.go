@@ -30,14 +30,6 @@ type sinkTest struct {
 	freedAt time.Time // the batch that the sink had then began no earlier
 }
 
-// describeBacklog returns the owner's backlog, or the zero value. The caller holds b.mu.
-func (b *Buffer[T]) describeBacklog() stall.Backlog {
-	if a, ok := b.owner.(accountant[T]); ok {
-		return a.DescribeBacklog()
-	}
-	return stall.Backlog{}
-}
-
 // judgeMove returns whether the feed may make an optional move now, and begins a test of the sink if that depends on
 // one. The node's loop calls it, and so it doesn't wait for b.mu, whose holder may be writing to the log.
 func (b *Buffer[T]) judgeMove() stall.Verdict {
@@ -45,7 +37,7 @@ func (b *Buffer[T]) judgeMove() stall.Verdict {
 		return stall.Stay
 	}
 	defer b.mu.Unlock()
-	backlog, refusal := b.describeBacklog(), staysForBacklog
+	backlog, refusal := b.owner.DescribeBacklog(), staysForBacklog
 	switch {
 	case b.mayDiscard(backlog):
 		return stall.Move
@@ -134,7 +126,7 @@ func (b *Buffer[T]) continueFlush() bool {
 	defer b.mu.Unlock()
 	b.startDelivery()
 	wakeWaiters(&b.batchReady)
-	backlog := b.describeBacklog()
+	backlog := b.owner.DescribeBacklog()
 	onlyBadWait := b.wantsMore && b.heldCount == 0 && backlog.HadBadMessage
 	return !b.closed && b.holdsMessages(backlog) && !onlyBadWait
 }

@@ -93,7 +93,7 @@ func (b *Buffer[T]) checkOutage() {
 			o.blockedErr = err
 		}
 	}
-	if !b.describeBacklog().Disconnected {
+	if !b.owner.DescribeBacklog().Disconnected {
 		o.disconnectedAt = time.Time{}
 	} else if o.disconnectedAt.IsZero() {
 		o.disconnectedAt = time.Now()
@@ -120,7 +120,7 @@ func (b *Buffer[T]) isCutOff() bool {
 // explainStay returns why the feed has just refused a move, or would refuse the trial that is due. Otherwise it returns
 // "". The caller holds b.mu, and b.outage is not nil.
 func (b *Buffer[T]) explainStay() string {
-	switch backlog := b.describeBacklog(); {
+	switch backlog := b.owner.DescribeBacklog(); {
 	case b.mayDiscard(backlog):
 	case time.Since(b.outage.refusedAt) < 2*sinkTestDuration: // the node keeps asking, but a new test refuses nothing
 		return b.outage.refusal
@@ -143,7 +143,7 @@ func (b *Buffer[T]) describeOutage(err error) error {
 		return nil
 	}
 	o.reported = stall.Error{Err: err, Unanswered: o.unanswered}
-	if !b.describeBacklog().CanWait {
+	if !b.owner.DescribeBacklog().CanWait {
 		o.reported.Retry = b.Sink.retries.retryNow
 	}
 	return new(o.reported)

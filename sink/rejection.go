@@ -148,7 +148,7 @@ func (d *delivery[T]) abandonMessages(ctx context.Context, messages []Message, s
 		run, lostBefore := messages[:d.countAdjacent(messages)], lost
 		for _, m := range run {
 			if !isGap(m) {
-				d.reportLost(m.Seq, m.Seq)
+				d.owner.Lost(m.Seq, m.Seq)
 				lost++
 			}
 		}

@@ -129,8 +129,8 @@ func (b *Buffer[T]) isOverHalfFull() bool {
 
 // dropItem counts e as dropped because the buffer is full, and returns the gap that replaces it.
 func (b *Buffer[T]) dropItem(e *element[T]) *gap {
-	if a, ok := b.owner.(accountant[T]); ok && b.overBudget {
-		a.DroppedOverBudget(errOverBudget)
+	if b.overBudget {
+		b.owner.DroppedOverBudget(errOverBudget)
 	} else {
 		b.owner.Dropped(resources.DropBufferFull, 1)
 	}

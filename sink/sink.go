@@ -3,18 +3,18 @@
 //
 // The package delivers the messages that resources receive.
 //
-//	websocket ─┐                        ┌─ stdout: lines, one writer for the process
-//	redis      │                        ├─ file:   lines, rotated, one writer for each file
-//	http_poll  ├─ Sink.Send ──batches──▶├─ http:   POST, by package post
-//	  …        │  (blocks)    retries   ├─ event:  a topic of events, and so webhooks
-//	another   ─┘                        ├─ nats:   a subject, plain or in JetStream
-//	                                    ├─ redis:  a stream, or a channel
-//	                                    └─ receive: a callback of the program
+//	websocket ─┐                                      ┌─ stdout:  lines, one writer for the process
+//	redis      ├─ pipeline ──Push──▶ Buffer ─batches─▶├─ file:    lines, rotated, one writer for each file
+//	http_poll ─┘      ▲                │     retries  ├─ http:    POST, by package post
+//	                  └── Sent, Lost ──┘              ├─ event:   a topic of events, and so webhooks
+//	                                                  ├─ nats:    a subject, plain or in JetStream
+//	                                                  ├─ redis:   a stream, or a channel
+//	                                                  └─ receive: a callback of the program
 //
 // Guarantees:
 //
-//   - Send blocks until the target has accepted the messages, which provides backpressure. A resource that must keep
-//     reading meanwhile puts a Buffer, bounded by its spec and the process's memory (budget.go), in front of the sink.
+//   - A Buffer holds each message until the target has accepted or rejected it. It is bounded by its spec and the
+//     process's memory (budget.go). A resource whose source can wait calls Flush instead, which provides backpressure.
 //   - Delivery is at least once and in order. If a response is lost, the message is resent with the same ID. A receiver
 //     deduplicates by ID, and discards a previous holder's messages by drmepoch.
 //   - A batch that may have failed because of its size or of one message is sent in smaller parts (retry.go).
@@ -117,7 +117,7 @@ func NewSet(o Options) *Set {
 	}
 }
 
-// Open returns the sink that spec describes. The caller must close it. Send calls onAttempt after each attempt, with
+// Open returns the sink that spec describes. The caller must close it. onAttempt is called after each attempt, with
 // the error if the attempt failed and with nil otherwise.
 func (s *Set) Open(spec Spec, onAttempt func(error)) Sink {
 	k := spec.resolved()
@@ -165,7 +165,7 @@ func (s Sink) Linger(ctx context.Context, waiting int, enough <-chan struct{}) {
 	select {
 	case <-timer.C:
 	case <-enough:
-	case <-ctx.Done(): // Send checks ctx
+	case <-ctx.Done(): // sendBatch checks ctx
 	}
 }
 
@@ -288,7 +288,7 @@ type partialError struct {
 
 func (e *partialError) Error() string { return e.err.Error() }
 
-// RefusedError is returned by Send when some messages were abandoned and all others were accepted.
+// RefusedError describes messages that the sink has abandoned.
 type RefusedError struct {
 	Messages int
 	Err      error // the reason for the last of the messages

@@ -46,8 +46,11 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "A dropped message is not acknowledged.", broken: "losses are ignored",
-		edits: []edit{{"sink/delivery.go", "a.Lost(first, last)", "_ = a"}},
-		in:    "resources/websocket", test: "TestNoAckForLostMessages", output: `got 1, want`,
+		edits: []edit{
+			{"sink/delivery.go", "b.owner.Lost(b.seq+1, b.seq+e.gap.seqCount)", ""},
+			{"sink/rejection.go", "d.owner.Lost(m.Seq, m.Seq)", ""},
+		},
+		in: "resources/websocket", test: "TestNoAckForLostMessages", output: `got 1, want`,
 	},
 	{
 		rule: "A delayed gap is delivered before its run ends.", broken: "closing forgets a gap that waits",
@@ -126,7 +129,7 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "A slow source does not block other resources on a shared sink.", broken: "the group writes acknowledgements",
-		edits: []edit{{"sink/lone.go", "owner.MayBlock()", "owner == nil"}},
+		edits: []edit{{"sink/lone.go", "b.owner.MayBlock()", "b.owner == nil"}},
 		in:    "sink", test: "TestBlockedAcknowledgementDelaysNoOtherFeed", output: `with 0 settled`,
 	},
 	{

@@ -57,7 +57,7 @@ func (o *owner) recordOverflow(n int, cause error) {
 }
 
 // Since returns the start of the gap for an item that is lost.
-func (o *owner) Since(i *Item) time.Time { return i.Since }
+func (o *owner) Since(i *Item, _ time.Time) time.Time { return i.Since }
 
 // Origin implements sink.Owner.
 func (o *owner) Origin() sink.Message {
