@@ -48,7 +48,7 @@ type Options struct {
 
 // Log is a node's index of the cluster's topics. It is safe for concurrent use.
 type Log struct {
-	sharedSlack //nolint:unused // package inventory uses its promoted method
+	Slack inventory.SlackSource // for the built-in kinds
 
 	store     *lease.Store
 	log       *slog.Logger
@@ -71,8 +71,6 @@ type Log struct {
 	listed     []cluster.Record // the pages of an incomplete listing
 	listingRev int64
 }
-
-type sharedSlack = inventory.Shared //nolint:unused // keeps the embedded field unexported
 
 // Open returns a Log. It reads nothing until Run is running and Subscribe, Exceeds or Inventory has been called.
 func Open(store *lease.Store, o Options) *Log {

@@ -43,7 +43,8 @@ func (l ConnectLimit) None() bool { return l.Rate == Rate{} && l.MaxConnections 
 //
 // All methods are safe for concurrent use.
 type Budgets struct {
-	sharedLimits //nolint:unused // implements limit.Owner
+	Ceilings  limit.Ceilings  // of host_limit; for the built-in kinds
+	Cooldowns limit.Cooldowns // of hosts that answer 429; for the built-in kinds
 
 	nodes     func() int
 	meter     Meter
@@ -53,8 +54,6 @@ type Budgets struct {
 	groups         map[string]*tokenBucket
 	sweepThreshold int // number of groups at which idle ones are deleted
 }
-
-type sharedLimits = limit.Shared //nolint:unused // keeps the embedded field unexported
 
 // tokenBucket is the limiter state of one group.
 type tokenBucket struct {
@@ -263,14 +262,14 @@ func (b *Budgets) sweepIdleGroups(now time.Time) {
 //
 // Deprecated: The built-in kinds pause an account or a host themselves. A handler returns drm.RetryAfter.
 func (b *Budgets) Rest(host string, d time.Duration) {
-	limit.FindCooldowns(b).Begin(host, limit.AllAccounts, d)
+	b.Cooldowns.Begin(host, limit.AllAccounts, d)
 }
 
 // Resting returns the remaining cooldown of host for requests without credentials, or 0 if there is none.
 //
 // Deprecated: The built-in kinds wait for a cooldown themselves. A handler returns drm.RetryAfter.
 func (b *Budgets) Resting(host string) time.Duration {
-	left, _ := limit.FindCooldowns(b).Check(host, "")
+	left, _ := b.Cooldowns.Check(host, "")
 	return left
 }
 

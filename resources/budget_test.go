@@ -10,8 +10,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 // fakeCluster records when the connections of several nodes are granted.
@@ -236,7 +234,7 @@ func TestMaxConnectionsBlocksNoOtherLimit(t *testing.T) {
 func TestRestPausesAllAccountsOfAHost(t *testing.T) {
 	b := NewBudgets(func() int { return 1 }, Meter{})
 	b.Rest("host", time.Hour)
-	if left, _ := limit.FindCooldowns(b).Check("host", "account"); left == 0 {
+	if left, _ := b.Cooldowns.Check("host", "account"); left == 0 {
 		t.Error("an account of the host has no cooldown, want one")
 	}
 	if own, other := b.Resting("host"), b.Resting("other"); own == 0 || other != 0 {

@@ -15,7 +15,6 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
@@ -145,7 +144,7 @@ func pollOnce(h *poller) error { return h.loop.Poll(h.poll) }
 
 // endCooldown ends the wait after a 429.
 func (r *rig) endCooldown(h *poller) {
-	limit.FindCooldowns(r.budgets).End(resources.HostOf(h.spec.URL), h.feed.Tokens.Secrets.HashCredentials())
+	r.budgets.Cooldowns.End(resources.HostOf(h.spec.URL), h.feed.Tokens.Secrets.HashCredentials())
 }
 
 // expectState checks the state of a resource and that its error contains wantText.

@@ -82,7 +82,7 @@ func NewGate(log *events.Log, store *lease.Store, maxBacklog int, logger *slog.L
 	g.sizes = reading[struct{}]{read: g.readSizes, minAge: minReadInterval}
 	g.positions = reading[*consumers]{read: g.readPositions, minAge: minReadInterval, maxCost: time.Second}
 	g.verdicts = reading[verdicts]{read: g.judgeTopics, maxCost: 100 * time.Millisecond}
-	inventory.ProvideSlack(log, g.findSlack)
+	log.Slack.Provide(g.findSlack)
 	return g
 }
 

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -15,7 +14,7 @@ func TestTheSlackOfCursorsFollowsTheLimits(t *testing.T) {
 	r := newRig(t)
 	r.put(cluster.ResourcePath(Key), shortSpec)
 	g, _ := r.newGate(100, r.publish("a", 0, 1))
-	if s := inventory.FindSlack(g.log); s.Age != 30*time.Minute || s.Backlog != 25 || s.Events != 50 {
+	if s := g.log.Slack.Find(); s.Age != 30*time.Minute || s.Backlog != 25 || s.Events != 50 {
 		t.Errorf("the slack is %+v; want 30m, a backlog of 25, and 50 events", s)
 	}
 }

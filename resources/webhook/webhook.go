@@ -113,7 +113,7 @@ func New(o Options) *Runner {
 		budgets: o.Budgets, log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS, intents: limit.NewSlots(maxUnwrittenIntents),
 		agent: o.Agent, host: o.Host, meter: o.Meter, logger: o.Logger, notifier: notice.NewNotifier(o.Book, o.Publish, o.Logger),
 		memory: queueMemory, requestMemory: requestMemory,
-		lazy: newLazyCursors(func() inventory.Slack { return inventory.FindSlack(o.Log) }),
+		lazy: newLazyCursors(func() inventory.Slack { return o.Log.Slack.Find() }),
 	}
 }
 

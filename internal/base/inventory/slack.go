@@ -14,21 +14,16 @@ type Slack struct {
 	Events, Bytes int64         // of all topics together
 }
 
-// Shared passes the Slack from a node's trim.Gate to its webhooks. events.Log, which both are given, embeds it. It has
-// no exported fields or methods, because those would become part of that released type.
-type Shared struct{ findSlack atomic.Pointer[func() Slack] }
+// SlackSource passes the Slack from a node's trim.Gate to its webhooks. It is a field of the events.Log that both are
+// given, and is safe for concurrent use.
+type SlackSource struct{ find atomic.Pointer[func() Slack] }
 
-// Owner is a type that embeds Shared.
-type Owner interface{ findShared() *Shared }
+// Provide makes Find call find.
+func (s *SlackSource) Provide(find func() Slack) { s.find.Store(&find) }
 
-func (s *Shared) findShared() *Shared { return s }
-
-// ProvideSlack makes FindSlack call find.
-func ProvideSlack(o Owner, find func() Slack) { o.findShared().findSlack.Store(&find) }
-
-// FindSlack returns the present Slack, and may wait for a read from etcd. Without a provider, only the age is limited.
-func FindSlack(o Owner) Slack {
-	if find := o.findShared().findSlack.Load(); find != nil {
+// Find returns the present Slack, and may wait for a read from etcd. Without a provider, only the age is limited.
+func (s *SlackSource) Find() Slack {
+	if find := s.find.Load(); find != nil {
 		return (*find)()
 	}
 	return Slack{Age: time.Hour, Backlog: math.MaxInt64, Events: math.MaxInt64, Bytes: math.MaxInt64}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/resources"
@@ -19,7 +18,7 @@ var errHostPaused = errors.New("the server reported too many requests for severa
 
 // RecordResponse tells the node's limit.Cooldowns how server has responded. f is nil for a success.
 func (c *Connector) RecordResponse(server string, f *Failure) {
-	cooldowns := limit.FindCooldowns(c.Kind.Budgets)
+	cooldowns := &c.Kind.Budgets.Cooldowns
 	switch {
 	case f == nil:
 		if c.wasServed = true; cooldowns.HasRefused(server) {
@@ -34,7 +33,7 @@ func (c *Connector) RecordResponse(server string, f *Failure) {
 // applyRetry ends the cooldowns that would hold up the first attempt of a run that an operator's retry has caused.
 func (c *Connector) applyRetry(ctx context.Context, server string) {
 	if !c.hasTried && stall.IsRetry(ctx) {
-		limit.FindCooldowns(c.Kind.Budgets).End(server, c.Secrets.HashCredentials())
+		c.Kind.Budgets.Cooldowns.End(server, c.Secrets.HashCredentials())
 	}
 	c.hasTried = true
 }
@@ -42,7 +41,7 @@ func (c *Connector) applyRetry(ctx context.Context, server string) {
 // checkCooldown returns a Failure while server has asked this account to wait, and reports whether it is paused for
 // all.
 func (c *Connector) checkCooldown(server string) (_ *Failure, isPaused bool) {
-	cooldowns := limit.FindCooldowns(c.Kind.Budgets)
+	cooldowns := &c.Kind.Budgets.Cooldowns
 	if !cooldowns.HasRefused(server) {
 		return nil, false
 	}
@@ -60,5 +59,5 @@ func (c *Connector) checkCooldown(server string) (_ *Failure, isPaused bool) {
 func (c *Connector) awaitPausedHost(ctx context.Context, server string) (isProbe bool, _ error) {
 	c.showTrying(resources.StateWaiting, nil)
 	defer times.CallAfter(longPause, func() { c.showTrying(resources.StateWaiting, errHostPaused) })()
-	return limit.FindCooldowns(c.Kind.Budgets).Await(ctx, server, c.wasServed)
+	return c.Kind.Budgets.Cooldowns.Await(ctx, server, c.wasServed)
 }

@@ -76,7 +76,7 @@ func TestRefusalPausesItsAccount(t *testing.T) {
 		time.Sleep(time.Hour)
 		s.isFull.Store(true)
 		expectRequests(t, "accounts that are refused again, and then another", 5, s.start(ctx, 2, 3, 4, 5, 0))
-		limit.FindCooldowns(s.kind.Budgets).Begin("host", limit.AllAccounts, time.Minute) // as Budgets.Rest does
+		s.kind.Budgets.Cooldowns.Begin("host", limit.AllAccounts, time.Minute) // as Budgets.Rest does
 		expectRequests(t, "a pause of all accounts", 0, s.start(ctx, 6))
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -47,7 +46,7 @@ func (l HostLimit) Join(budgets *resources.Budgets) (leave func()) {
 	if l.Rate == (resources.Rate{}) && l.Concurrency == 0 {
 		return func() {}
 	}
-	ceilings, name := limit.FindCeilings(budgets), l.nameCeiling()
+	ceilings, name := &budgets.Ceilings, l.nameCeiling()
 	leaveAll := ceilings.Join(name, l.Rate.PerSecond(), l.Concurrency)
 	leaveRetries := ceilings.Join(nameRetries(name), 0, (l.Concurrency+1)/2)
 	return func() { leaveRetries(); leaveAll() }
@@ -65,7 +64,7 @@ func (l HostLimit) Await(ctx context.Context, budgets *resources.Budgets, meter 
 	if l.Concurrency == 0 {
 		return func() {}, l.awaitRate(ctx, budgets, own)
 	}
-	ceilings := limit.FindCeilings(budgets)
+	ceilings := &budgets.Ceilings
 	held, next := &heldSlots{meter: meter}, &heldSlots{meter: meter}
 	if isRetry {
 		held.add(func() (func(), error) { return ceilings.AcquireOf(ctx, nameRetries(own), (l.Concurrency+1)/2) })
@@ -100,7 +99,7 @@ func (l HostLimit) awaitRate(ctx context.Context, budgets *resources.Budgets, ow
 	if err := await(own, l.Rate); err != nil {
 		return err
 	}
-	highest := max(limit.FindCeilings(budgets).FindRate(l.nameCeiling()), l.Rate.PerSecond())
+	highest := max(budgets.Ceilings.FindRate(l.nameCeiling()), l.Rate.PerSecond())
 	if common := nameLimit(l.nameCeiling(), highest); common != own {
 		return await(common, resources.Rate{N: 1, Per: max(time.Duration(float64(time.Second)/highest), 1)})
 	}
