@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// The values under a resource's name may be those of a resource that was removed; see control.Lineage. The functions in
+// The values under a resource's name may be those of a resource that was removed; see control.Origin. The functions in
 // this file tell the two apart. Their callers hold the lock on r.runState.
 
 // listSaved returns the values under the resource's name.
@@ -28,34 +28,34 @@ func (r *Resource) readOwnValues(ctx context.Context) ([]state.Record, error) {
 	if err != nil || !slices.ContainsFunc(found, func(record state.Record) bool { return record.Rev < r.claim.SpecRev }) {
 		return found, err
 	}
-	lineage, err := r.node.Control().ReadLineage(ctx, r.claim.Key)
+	origin, err := r.node.Control().ReadOrigin(ctx, r.claim.Key)
 	if err != nil {
 		return nil, err
 	}
-	if lineage.PrunedAt != 0 && lineage.PrunedAt < lineage.Created && lineage.Created <= r.claim.SpecRev {
-		if err := r.settlePrune(found, lineage); err != nil && !errors.Is(err, cluster.ErrRefused) { // etcd may be full
+	if origin.Pruned != 0 && origin.Pruned < origin.Created && origin.Created <= r.claim.SpecRev {
+		if err := r.settlePrune(found, origin); err != nil && !errors.Is(err, cluster.ErrRefused) { // etcd may be full
 			return nil, err
 		}
 	}
-	return slices.DeleteFunc(found, func(record state.Record) bool { return record.Rev < lineage.OwnFrom }), nil
+	return slices.DeleteFunc(found, func(record state.Record) bool { return record.Rev < origin.OwnFrom }), nil
 }
 
 // settlePrune ends the grace period of a resource that was pruned and put again. It saves the older values anew if they
 // are its own, so that they outlast an edit, and otherwise deletes them.
-func (r *Resource) settlePrune(found []state.Record, lineage control.Lineage) error {
+func (r *Resource) settlePrune(found []state.Record, origin control.Origin) error {
 	for _, record := range found {
-		if record.Rev >= lineage.Created {
+		if record.Rev >= origin.Created {
 			continue
 		}
 		change := state.Change{Name: record.Name, Value: record.Value}
-		if record.Rev < lineage.OwnFrom {
+		if record.Rev < origin.OwnFrom {
 			change = state.Change{Name: record.Name, Delete: true}
 		}
 		if err := r.runState.Write(r.held, change); err != nil {
 			return err
 		}
 	}
-	return r.node.Control().DeletePruneMark(r.held, r.claim.Key, lineage.PrunedAt)
+	return r.node.Control().DeletePruneMark(r.held, r.claim.Key, origin.Pruned)
 }
 
 // deleteSavedIfRemoved deletes the saved values if the resource was removed during this run, even if it was created
@@ -65,7 +65,7 @@ func (r *Resource) deleteSavedIfRemoved() error {
 	ctx, cancel := context.WithTimeout(r.held, timeouts.FinalWrite.Duration())
 	defer cancel()
 	began := max(r.claim.Epoch, r.claim.SpecRev) // SpecRev alone is too old if the run has the last good spec
-	if lineage, err := r.node.Control().ReadLineage(ctx, r.claim.Key); err != nil || !lineage.Disowns(began) {
+	if origin, err := r.node.Control().ReadOrigin(ctx, r.claim.Key); err != nil || !origin.Disowns(began) {
 		return err
 	}
 	if err := r.lockState(ctx); err != nil {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -16,11 +17,14 @@ import (
 // Origin tells a resource whether the state under its name is its own, or that of a resource that was removed.
 //
 // A Manager that removes a resource leaves a prune mark, because the removal may be a mistake in its list that is about
-// to be reverted. The mark is deleted together with the state. Custom kinds use a Lineage instead of an Origin.
+// to be reverted. The mark is deleted together with the state.
 type Origin struct {
 	Created int64 // the revision at which the resource was created; 0 if it doesn't exist
 	Pruned  int64 // the revision at which a Manager last removed a resource of this name, or 0
 	Mark    PruneMark
+	// OwnFrom is the revision from which the saved values of a custom kind's resource are its own. It precedes Created
+	// if the resource has returned from a prune with the same spec.
+	OwnFrom int64
 }
 
 // PruneMark describes a resource that a Manager has removed.
@@ -87,13 +91,38 @@ func ReadOrigin(ctx context.Context, store state.Store, key cluster.Key) (o Orig
 	if err != nil {
 		return o, fmt.Errorf("find out whether %s was removed and put again: %w", key, err)
 	}
-	if spec := found[0]; !spec.Deleted {
-		o.Created = spec.Created
+	return newOrigin(found[0], found[1]), nil
+}
+
+// ReadOrigin is the function ReadOrigin for a caller that has no state.Store.
+func (c *Client) ReadOrigin(ctx context.Context, key cluster.Key) (Origin, error) {
+	found, err := c.readPaths(ctx, cluster.ResourcePath(key), pruneMarkPath(key))
+	if err != nil {
+		return Origin{}, fmt.Errorf("find out whether %s was removed: %w", key, err)
 	}
-	if mark := found[1]; !mark.Deleted {
+	return newOrigin(found[0], found[1]), nil
+}
+
+// newOrigin returns the Origin of a resource with the given records of its spec and its prune mark.
+func newOrigin(spec, mark cluster.Record) Origin {
+	o := Origin{OwnFrom: math.MaxInt64}
+	if !spec.Deleted {
+		o.Created, o.OwnFrom = spec.Created, spec.Created
+	}
+	if !mark.Deleted {
 		o.Pruned, o.Mark = mark.Rev, decodePruneMark(mark.Value)
 	}
-	return o, nil
+	if o.Mark.Created != 0 && (spec.Deleted || o.Mark.Account == hashCustomSpec(spec.Value)) {
+		o.OwnFrom = o.Mark.Created
+	}
+	return o
+}
+
+// Disowns reports whether the saved values of a run that began at revision rev belong to nobody, because its resource
+// was removed since, and neither waits in its grace period nor has returned.
+func (o Origin) Disowns(rev int64) bool {
+	isRemoved := o.Created == 0 || o.Created > rev
+	return isRemoved && (o.Pruned < rev || o.OwnFrom > rev)
 }
 
 // IsRecreated reports whether the resource was removed and put again between the specs of two stamps.

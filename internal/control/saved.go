@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 
@@ -19,46 +18,10 @@ import (
 //   - the resource's last run, which may have saved more while it stopped;
 //   - a Sweeper or the resource trim/topics, whatever the others have left.
 //
-// None of them has to be in time, because a run ignores the values that its Lineage excludes.
+// None of them has to be in time, because a run ignores the values that its Origin excludes.
 
 // SavedDir is the directory, below a resource's state, of the values that a handler saves.
 const SavedDir = "saved/"
-
-// Lineage tells which of the values under a resource's name are its own.
-type Lineage struct {
-	Created  int64 // the revision at which the resource was created; 0 if it doesn't exist
-	PrunedAt int64 // the revision of its prune mark, or 0
-	// OwnFrom is the revision from which values are its own. It precedes Created if the resource has returned from a
-	// prune with the same spec.
-	OwnFrom int64
-}
-
-// ReadLineage returns the Lineage of a resource of a custom kind.
-func (c *Client) ReadLineage(ctx context.Context, key cluster.Key) (Lineage, error) {
-	found, err := c.readPaths(ctx, cluster.ResourcePath(key), pruneMarkPath(key))
-	if err != nil {
-		return Lineage{}, fmt.Errorf("find out whether %s was removed: %w", key, err)
-	}
-	spec, mark, l := found[0], found[1], Lineage{OwnFrom: math.MaxInt64}
-	if !spec.Deleted {
-		l.Created, l.OwnFrom = spec.Created, spec.Created
-	}
-	if mark.Deleted {
-		return l, nil
-	}
-	l.PrunedAt = mark.Rev
-	if m := decodePruneMark(mark.Value); m.Created != 0 && (spec.Deleted || m.Account == hashCustomSpec(spec.Value)) {
-		l.OwnFrom = m.Created
-	}
-	return l, nil
-}
-
-// Disowns reports whether the values of a run that began at revision rev belong to nobody, because its resource was
-// removed since, and neither waits in its grace period nor has returned.
-func (l Lineage) Disowns(rev int64) bool {
-	isRemoved := l.Created == 0 || l.Created > rev
-	return isRemoved && (l.PrunedAt < rev || l.OwnFrom > rev)
-}
 
 // hashCustomSpec is HashAccount for a custom kind. drm doesn't know which of its fields name the account, so all count.
 func hashCustomSpec(spec []byte) string { return digestSpec(setPause(spec, false)) }
@@ -80,9 +43,9 @@ func (c *Client) DeletePruneMark(ctx context.Context, key cluster.Key, rev int64
 // touched; the resource trim/topics deletes it after its grace period.
 func (c *Client) DeleteSavedValues(ctx context.Context, key cluster.Key, rev int64) error {
 	if !IsBuiltIn(key.Kind) {
-		l, err := c.ReadLineage(ctx, key)
-		if l.PrunedAt != 0 && l.PrunedAt <= rev {
-			err = c.DeletePruneMark(ctx, key, l.PrunedAt)
+		o, err := c.ReadOrigin(ctx, key)
+		if o.Pruned != 0 && o.Pruned <= rev {
+			err = c.DeletePruneMark(ctx, key, o.Pruned)
 		}
 		if err != nil && !errors.Is(err, cluster.ErrRefused) {
 			return err

@@ -6,12 +6,12 @@ package mutants
 var libraryMutants = []mutant{
 	{
 		rule: "A removed resource's saved values are forgotten.", broken: "Load returns the value saved before the removal",
-		edits: []edit{{"./saved.go", "{ return record.Rev < lineage.OwnFrom }", "{ return false }"}},
+		edits: []edit{{"./saved.go", "{ return record.Rev < origin.OwnFrom }", "{ return false }"}},
 		in:    "drmtest", test: "TestPrunedValuesReturnOnlyWithTheSameSpec", output: `want to load`,
 	},
 	{
 		rule: "A removed resource's saved values are forgotten.", broken: "the value that a stopping handler saves is kept",
-		edits: []edit{{"./saved.go", "!lineage.Disowns(began) {", "!lineage.Disowns(began) || err == nil {"}},
+		edits: []edit{{"./saved.go", "!origin.Disowns(began) {", "!origin.Disowns(began) || err == nil {"}},
 		in:    "drmtest", test: "TestValueSavedAfterARemovalIsDiscarded", output: `loaded`,
 	},
 	{
