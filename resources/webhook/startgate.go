@@ -67,6 +67,9 @@ func (a *admission) stopYielding() { a.startup.gateOpened = nil }
 // startGate counts the webhooks of a node that are starting: they have neither sent their first request nor found that
 // there is none to send. When a node takes over many webhooks, each reads and sends one event, and then waits until the
 // others have done so. Otherwise the backlogs of the first webhooks would take the processor and etcd from the last.
+//
+// In test/bench -only resume -resources 900, the last webhook's first request follows its claim by 0.33 s with the gate
+// and by 0.50 s without it (medians of nine runs on two shared cores).
 type startGate struct {
 	mu       sync.Mutex
 	starting int
