@@ -13,7 +13,7 @@ import (
 //
 //  1. The validation handshake, if the spec asks for one.
 //  2. The node's start gate: webhooks that have sent nothing yet go first.
-//  3. The spec's concurrency, and the memory for requests (memory.go).
+//  3. The spec's concurrency, and the memory for requests (reader_memory.go).
 //  4. The pacer: Retry-After, circuit breaker and rate limit.
 //  5. The login, if the run has no access token.
 //  6. host_limit, which the webhooks and polls of one host share.

@@ -20,7 +20,7 @@ const (
 	// rereadDelay is how long an attempt is postponed if its event can't be read from the source.
 	rereadDelay = time.Second
 	// If only filtered events have moved the cursor, it is written after maxUnwrittenSkips of them or after
-	// skipFlushDelay. lazy.go keeps most filtered events of topics from the lane.
+	// skipFlushDelay. reader_lazy.go keeps most filtered events of topics from the lane.
 	maxUnwrittenSkips = 1000
 	skipFlushDelay    = time.Second
 )

@@ -15,7 +15,7 @@ import (
 // The ledger is the state that the holders of a webhook write below state/webhook/<id>/, each fenced by its epoch, so
 // that the next holder knows the fate of every event. An event is settled or in exactly one of these places:
 //
-//	after cursor.at       not consumed yet, or sent ahead of the ledger (ahead.go)
+//	after cursor.at       not consumed yet, or sent ahead of the ledger (writer_ahead.go)
 //	cursor.flight         an attempt may have been sent, or is marked as unsent
 //	waiting/<ref>         it will be retried, or is behind an event with the same ordering key
 //	doubt/<ref>           an attempt may have reached the receiver; a probe or an operator must decide
@@ -23,11 +23,11 @@ import (
 //
 // The other entries are:
 //
-//	selections            which events were selected from which range of the log (selection.go)
-//	notes/<ref>           a settled event was dropped, or replayed by name (selection.go)
+//	selections            which events were selected from which range of the log (ledger_history.go)
+//	notes/<ref>           a settled event was dropped, or replayed by name (ledger_history.go)
 //	trimmed, losses       the events that were deleted before they were delivered (loss.go)
-//	notified              the events in doubt that have had a notice (doubts.go)
-//	consumers/<hash>      a JetStream consumer that the webhook has used (consumers.go)
+//	notified              the events in doubt that have had a notice (status_doubt.go)
+//	consumers/<hash>      a JetStream consumer that the webhook has used (reader_consumers.go)
 //	attempts/0 … 9        a ring of the last failed attempts
 //	tests/0 … 7           a ring of the results of the last test events
 //
@@ -74,7 +74,7 @@ type cursor struct {
 	FailedFor time.Duration `json:"failed_for_ns,string,omitempty"`
 	Outage    *blindOutage  `json:"outage,omitempty"`
 	Disabled  *Disabled     `json:"disabled,omitempty"`
-	// Lazy means that the run may have skipped events after At; see lazy.go. Older releases omit it.
+	// Lazy means that the run may have skipped events after At; see reader_lazy.go. Older releases omit it.
 	Lazy bool `json:"lazy,omitempty"`
 	// Stream is the checkpoint of a JetStream source. Older releases omit it.
 	Stream checkpoint.Stream `json:"stream,omitzero"`

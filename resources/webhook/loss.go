@@ -13,7 +13,7 @@ import (
 
 // A webhook's losses are in two ledger entries of constant size, each with one writer:
 //
-//	trimmed    by the holder of trim/topics, before it deletes events, whether or not the webhook runs (recorder.go)
+//	trimmed    by the holder of trim/topics, before it deletes events, whether or not the webhook runs (loss_recorder.go)
 //	losses     by the webhook's holder, with the cursor: the gaps that trim has not counted
 //
 // Trim counts from the stored cursor. The holder may have some of those events in memory, and subtracts each one that

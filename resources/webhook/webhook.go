@@ -10,32 +10,32 @@
 //
 //   - Before a byte of an event is sent, the intent to send it is stored in the ledger, fenced by the claim's epoch.
 //     The outcome is stored after the attempt. If a holder dies in between, the event is in doubt for the next holder:
-//     it may or may not have been sent. Only at_least_once may send a bounded number of events first (ahead.go).
+//     it may or may not have been sent. Only at_least_once may send a bounded number of events first (writer_ahead.go).
 //   - An intent is stored only once its request has a connection, and a node has a bounded number of intents whose
-//     requests are not written yet (intent.go).
+//     requests are not written yet (writer_intent.go).
 //   - An attempt is in doubt only if the receiver may have the complete request. Otherwise it is retried in every
 //     delivery mode.
 //   - A process that survives the loss of its claim reports the outcomes of its attempts to the next holder.
 //   - Every event is delivered, or is in the ledger with a reason: waiting, in doubt or dead. An event that is trimmed
-//     from the log before that is counted in the ledger as lost (loss.go, recorder.go, missed.go, gone.go).
-//   - No attempt, probe or copy is made of an event that the current spec doesn't select (withhold.go, lookup.go).
+//     from the log before that is counted in the ledger as lost (loss.go, loss_recorder.go, status_loss.go, lane_loss.go).
+//   - No attempt, probe or copy is made of an event that the current spec doesn't select (spec_selection.go, loop_ask.go).
 //   - A stream that deletes acknowledged messages keeps a dead letter until it is delivered, dropped or copied.
 //   - Nothing is sent once the claim is lost. The epoch is sent as a fencing token in the header drm-fence, so that a
 //     receiver can refuse requests that a paused process still had in its buffers.
 //   - A webhook without events writes nothing, except the checkpoint of a stream in which other subjects have events,
-//     and a lazy cursor (lazy.go) when its run starts and stops.
+//     and a lazy cursor (reader_lazy.go) when its run starts and stops.
 //   - The events that are read ahead, and the requests beyond a webhook's first, keep to the node's memory budgets
-//     (memory.go).
+//     (reader_memory.go).
 //
 // No sender can guarantee more. A request without a response may or may not have been processed, and only the receiver
 // knows which. It can deduplicate by the header webhook-id, which is the same in every attempt.
 //
-// The ledger (ledger.go) is the state in the store. The lane (lane.go, settle.go, persist.go, selection.go,
-// commands.go) is a state machine without I/O, so it can be tested without a network or a clock. The loop (run.go,
-// resume.go) drives it: the reader fills it from the source, the admission (admission.go, validation.go, startgate.go,
-// pacer.go, login.go) decides whether a request may start, the writer stores intents and outcomes, the
-// sender (sender.go, payload.go, template.go, outcome.go, probe.go) makes the requests, and the statusReporter
-// (status.go, blocker.go, doubts.go, copies.go) makes the state visible. Operator (operator.go, skip.go) inspects and
+// The ledger (ledger.go) is the state in the store. The lane (lane.go, lane_settle.go, lane_persist.go, ledger_history.go,
+// lane_ask.go) is a state machine without I/O, so it can be tested without a network or a clock. The loop (loop.go,
+// loop_resume.go) drives it: the reader fills it from the source, the admission (admission.go, admission_validation.go, admission_startgate.go,
+// admission_pacer.go, login.go) decides whether a request may start, the writer stores intents and outcomes, the
+// sender (sender.go, spec_payload.go, spec_template.go, spec_outcome.go, sender_probe.go) makes the requests, and the statusReporter
+// (status.go, lane_doubt.go, status_doubt.go, status_copies.go) makes the state visible. Operator (operator.go, skip.go) inspects and
 // controls a webhook from outside its run.
 package webhook
 
@@ -91,7 +91,7 @@ type Runner struct {
 
 	budgets  *resources.Budgets // for host_limit
 	gate     startGate
-	intents  limit.Slots // see intent.go
+	intents  limit.Slots // see writer_intent.go
 	notifier *notice.Notifier
 
 	memory        []*footprint.Budget // of the events that are read ahead

@@ -25,7 +25,7 @@ const (
 
 // writer stores the lane's changes in the ledger, one transaction at a time on another goroutine. Changes made
 // meanwhile go into the next transaction. The writer holds back each request until its intent is stored, with the
-// exception in ahead.go. Only the loop's goroutine may call its methods.
+// exception in writer_ahead.go. Only the loop's goroutine may call its methods.
 type writer struct {
 	*scope
 	lane     *lane

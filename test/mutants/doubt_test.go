@@ -6,17 +6,17 @@ package mutants
 var doubtMutants = []mutant{
 	{
 		rule: "Only a request that may have left is in doubt.", broken: "a request without a connection has an intent",
-		edits: []edit{{"resources/webhook/persist.go", "Unsent: !d.mayLeave", "Unsent: false"}},
+		edits: []edit{{"resources/webhook/lane_persist.go", "Unsent: !d.mayLeave", "Unsent: false"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `has never had a connection`,
 	},
 	{
 		rule: "Only a request that may have left is in doubt.", broken: "the next holder ignores the mark of an unsent event",
-		edits: []edit{{"resources/webhook/persist.go", "orphaned[f.Event] = !f.Unsent", "orphaned[f.Event] = true"}},
+		edits: []edit{{"resources/webhook/lane_persist.go", "orphaned[f.Event] = !f.Unsent", "orphaned[f.Event] = true"}},
 		in:    "resources/webhook", test: "TestRequestWithoutConnectionIsNotInDoubt", output: `no request came`,
 	},
 	{
 		rule: "A node has a bounded number of unwritten intents.", broken: "each request has its own intent slot",
-		edits: []edit{{"resources/webhook/intent.go", "g.slots.Acquire(ctx)", "limit.NewSlots(1).Acquire(ctx)"}},
+		edits: []edit{{"resources/webhook/writer_intent.go", "g.slots.Acquire(ctx)", "limit.NewSlots(1).Acquire(ctx)"}},
 		in:    "resources/webhook", test: "TestIntentNeedsASlot", output: `want none without a slot`,
 	},
 	{
@@ -26,22 +26,22 @@ var doubtMutants = []mutant{
 	},
 	{
 		rule: "A slow etcd is no failure of the receiver.", broken: "a connection waits for its intent for ever",
-		edits: []edit{{"resources/webhook/intent.go", "limit.WithTimeout(g.ctx, maxIntentWait, nil).FixDeadline()", "context.WithCancel(g.ctx)"}},
+		edits: []edit{{"resources/webhook/writer_intent.go", "limit.WithTimeout(g.ctx, maxIntentWait, nil).FixDeadline()", "context.WithCancel(g.ctx)"}},
 		in:    "resources/webhook", test: "TestSlowIntentGetsANewRequest", output: `outdated signature`,
 	},
 	{
 		rule: "An outage leaves few events in doubt.", broken: "tries that end in doubt are as frequent as others",
-		edits: []edit{{"resources/webhook/pacer.go", "o.verdict == inDoubt && !p.retriesDoubt", "false"}},
+		edits: []edit{{"resources/webhook/admission_pacer.go", "o.verdict == inDoubt && !p.retriesDoubt", "false"}},
 		in:    "resources/webhook", test: "TestLongOutageLeavesFewEventsInDoubt", output: `timeouts: \d+ events were tried`,
 	},
 	{
 		rule: "An outage leaves few events in doubt.", broken: "a move closes the breaker",
-		edits: []edit{{"resources/webhook/persist.go", ", Outage: l.pacer.blind", ""}},
+		edits: []edit{{"resources/webhook/lane_persist.go", ", Outage: l.pacer.blind", ""}},
 		in:    "resources/webhook", test: "TestLongOutageLeavesFewEventsInDoubt", output: `holder changes: \d+ events were tried`,
 	},
 	{
 		rule: "Only time in which something fails can disable a webhook.", broken: "a quiet week counts as failing",
-		edits: []edit{{"resources/webhook/pacer.go", "!p.wasIdle || elapsed <= p.maxIdle", "true"}},
+		edits: []edit{{"resources/webhook/admission_pacer.go", "!p.wasIdle || elapsed <= p.maxIdle", "true"}},
 		in:    "resources/webhook", test: "TestQuietTimeIsNoFailure", output: `disabled by one 503`,
 	},
 }

@@ -6,7 +6,7 @@ package mutants
 var lossMutants = []mutant{
 	{
 		rule: "A crash of trim counts no loss twice.", broken: "the next holder counts the batch again",
-		edits: []edit{{"resources/webhook/recorder.go", "s.before.Batch == batch || ", ""}},
+		edits: []edit{{"resources/webhook/loss_recorder.go", "s.before.Batch == batch || ", ""}},
 		in:    "resources/trim", test: "TestAnInterruptedDeletionIsCountedOnce", output: `w0 has lost`,
 	},
 	{

@@ -11,12 +11,12 @@ var readingMutants = []mutant{
 	},
 	{
 		rule: "An edit of the filter sends nothing that was skipped.", broken: "a lazy cursor counts as exact",
-		edits: []edit{{"resources/webhook/exclusion.go", "if !last.Lazy ||", "if last.Lazy ||"}},
+		edits: []edit{{"resources/webhook/ledger_exclusion.go", "if !last.Lazy ||", "if last.Lazy ||"}},
 		in:    "resources/webhook", test: "TestAnEditAfterACrashSendsNothingThatWasSkipped", output: `the receiver got`,
 	},
 	{
 		rule: "Skipped events cause no backpressure.", broken: "a lazy cursor ignores max-backlog",
-		edits: []edit{{"resources/webhook/lazy.go", "maxLazySkips, s.Backlog,", "maxLazySkips,"}},
+		edits: []edit{{"resources/webhook/reader_lazy.go", "maxLazySkips, s.Backlog,", "maxLazySkips,"}},
 		in:    "resources/webhook", test: "TestLazyCursorsAreWrittenRarelyButWithinTheSlack", output: `backlog: \d+ writes`,
 	},
 }

@@ -6,37 +6,37 @@ package mutants
 var webhookMutants = []mutant{
 	{
 		rule: "Before a byte of an event is sent, the intent is stored.", broken: "an event is sent before its intent is stored",
-		edits: []edit{{"resources/webhook/run.go", "lp.send(d, lp.writer.newGate(d, now))", "lp.send(d, nil)"}},
+		edits: []edit{{"resources/webhook/loop.go", "lp.send(d, lp.writer.newGate(d, now))", "lp.send(d, nil)"}},
 		in:    "resources/webhook", test: "TestARecordIsAheadOfEachRequest", output: `came, and on record are`,
 	},
 	{
 		rule: "Before a byte of an event is sent, the intent is stored.", broken: "the cursor is written without the in-flight events",
-		edits: []edit{{"resources/webhook/persist.go", `d.dir == "" || d.mayLeave && !d.needsProbe()`, "false"}},
+		edits: []edit{{"resources/webhook/lane_persist.go", `d.dir == "" || d.mayLeave && !d.needsProbe()`, "false"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `is sent again in mode|was neither taken nor is it on record`,
 	},
 	{
 		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "every mode sends ahead",
-		edits: []edit{{"resources/webhook/ahead.go", "l.spec.Delivery != modeAtLeast || ", ""}},
+		edits: []edit{{"resources/webhook/writer_ahead.go", "l.spec.Delivery != modeAtLeast || ", ""}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `is sent again in mode`,
 	},
 	{
 		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "ordered events are sent ahead",
-		edits: []edit{{"resources/webhook/ahead.go", "l.spec.Ordering != orderNone || ", ""}},
+		edits: []edit{{"resources/webhook/writer_ahead.go", "l.spec.Ordering != orderNone || ", ""}},
 		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `ordered: sent`,
 	},
 	{
 		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "retries are sent ahead",
-		edits: []edit{{"resources/webhook/ahead.go", " || d.dir != \"\"", ""}},
+		edits: []edit{{"resources/webhook/writer_ahead.go", " || d.dir != \"\"", ""}},
 		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `retry: sent`,
 	},
 	{
 		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "an event without a time is sent ahead",
-		edits: []edit{{"resources/webhook/ahead.go", " || l.spec.lacksTime(d.event)", ""}},
+		edits: []edit{{"resources/webhook/writer_ahead.go", " || l.spec.lacksTime(d.event)", ""}},
 		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `no time: sent`,
 	},
 	{
 		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "a run sends ahead before its first intent",
-		edits: []edit{{"resources/webhook/ahead.go", "!w.hasStoredIntent || ", ""}},
+		edits: []edit{{"resources/webhook/writer_ahead.go", "!w.hasStoredIntent || ", ""}},
 		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `first of a run: sent`,
 	},
 	{
@@ -46,45 +46,45 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Sending ahead of the ledger is bounded.", broken: "events are sent ahead while etcd stores nothing",
-		edits: []edit{{"resources/webhook/ahead.go", "stalled := w.busy &&", "stalled := false &&"}},
+		edits: []edit{{"resources/webhook/writer_ahead.go", "stalled := w.busy &&", "stalled := false &&"}},
 		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `etcd is silent: sent`,
 	},
 	{
 		rule: "Sending ahead of the ledger is bounded.", broken: "events sent ahead are forgotten when their write starts",
-		edits: []edit{{"resources/webhook/ahead.go", "w.writing.numAhead+", ""}},
+		edits: []edit{{"resources/webhook/writer_ahead.go", "w.writing.numAhead+", ""}},
 		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `at the limit: sent`,
 	},
 	{
 		rule: "The ledger catches up with the events that were sent ahead.", broken: "each event sent ahead postpones the write",
-		edits: []edit{{"resources/webhook/ahead.go", "if w.pending.numAhead == 0 {", "if true {"}},
+		edits: []edit{{"resources/webhook/writer_ahead.go", "if w.pending.numAhead == 0 {", "if true {"}},
 		in:    "resources/webhook", test: "TestWhichWritesAreDeferred", output: `the write is due after`,
 	},
 	{
 		rule: "The ledger catches up with the events that were sent ahead.", broken: "no timer starts the write after sending ahead",
-		edits: []edit{{"resources/webhook/run.go", "wake = earlier(wake, writeAt)", "_ = writeAt"}},
+		edits: []edit{{"resources/webhook/loop.go", "wake = earlier(wake, writeAt)", "_ = writeAt"}},
 		in:    "resources/webhook", test: "TestEventsSentAheadAreRecorded", output: `not within the time|timed out`,
 	},
 	{
 		rule: "An intent that a holder left without an outcome is in doubt.", broken: "an intent without an outcome is resent",
-		edits: []edit{{"resources/webhook/persist.go", "l.handleInDoubt(d, outcome{verdict: inDoubt, err: errOrphaned}, now)", "l.schedule(d, now)"}},
+		edits: []edit{{"resources/webhook/lane_persist.go", "l.handleInDoubt(d, outcome{verdict: inDoubt, err: errOrphaned}, now)", "l.schedule(d, now)"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `is sent again in mode`,
 	},
 	{
 		rule: "An event in doubt may have been sent, and is not simply retried.", broken: "an event in doubt is resent",
-		edits: []edit{{"resources/webhook/settle.go", "	case inDoubt:\n		l.handleInDoubt(d, o, now)", "	case inDoubt:\n		l.retryOrDeadLetter(d, o, now)"}},
+		edits: []edit{{"resources/webhook/lane_settle.go", "	case inDoubt:\n		l.handleInDoubt(d, o, now)", "	case inDoubt:\n		l.retryOrDeadLetter(d, o, now)"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `is sent again in mode`,
 	},
 	{
 		rule: "A consumed event is in flight, in the ledger or settled.", broken: "the cursor is written before the entries that it is past",
 		edits: []edit{{
-			"resources/webhook/persist.go", "	for ref, changes := range l.changes {\n		if len(r.changes)+len(changes) > maxChanges {",
+			"resources/webhook/lane_persist.go", "	for ref, changes := range l.changes {\n		if len(r.changes)+len(changes) > maxChanges {",
 			"	for ref, changes := range l.changes {\n		if len(r.changes)+len(changes) > 0 {\n			break\n		}\n		if len(r.changes)+len(changes) > maxChanges {",
 		}},
 		in: "resources/webhook", test: "TestLaneKeepsItsPromises", output: `was neither taken nor is it on record|never idle|never at rest|is sent again|the log may forget`,
 	},
 	{
 		rule: "A webhook that stops waits for its requests in flight.", broken: "a stop cancels the requests in flight",
-		edits: []edit{{"resources/webhook/run.go", "sc.sender.attempt(sc.claim.Held, e,", "sc.sender.attempt(sc.ctx, e,"}},
+		edits: []edit{{"resources/webhook/loop.go", "sc.sender.attempt(sc.claim.Held, e,", "sc.sender.attempt(sc.ctx, e,"}},
 		in:    "resources/webhook", test: "TestAnEditWaitsForTheAnswer", output: `the run ended|on record is`,
 	},
 	{
@@ -109,12 +109,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Only failures of the endpoint open the breaker.", broken: "a 404 of a fixed url doesn't count",
-		edits: []edit{{"resources/webhook/outcome.go", "\t\tif !s.urlVaries {", "\t\tif s.urlVaries {"}},
+		edits: []edit{{"resources/webhook/spec_outcome.go", "\t\tif !s.urlVaries {", "\t\tif s.urlVaries {"}},
 		in:    "resources/webhook", test: "TestBreaker", output: `was sent while the breaker was open`,
 	},
 	{
 		rule: "Only failures of the endpoint open the breaker.", broken: "rejected events count",
-		edits: []edit{{"resources/webhook/outcome.go", "if status/100 == 4 || status/100 == 2 {", "if status/100 == 2 {"}},
+		edits: []edit{{"resources/webhook/spec_outcome.go", "if status/100 == 4 || status/100 == 2 {", "if status/100 == 2 {"}},
 		in:    "resources/webhook", test: "TestRejectedEventsLeaveTheBreakerClosed", output: `the breaker is open`,
 	},
 	{
@@ -129,22 +129,22 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A 429 is pacing.", broken: "a 429 uses up an attempt",
-		edits: []edit{{"resources/webhook/settle.go", "case o.status == http.StatusTooManyRequests:", "case o.status == -http.StatusTooManyRequests:"}},
+		edits: []edit{{"resources/webhook/lane_settle.go", "case o.status == http.StatusTooManyRequests:", "case o.status == -http.StatusTooManyRequests:"}},
 		in:    "resources/webhook", test: "TestTooManyRequestsIsPacing", output: `after 1 attempts`,
 	},
 	{
 		rule: "Every retry waits for its delay.", broken: "another delivery ends the wait",
-		edits: []edit{{"resources/webhook/settle.go", "d.failedAt.Add(minDelay))", "d.failedAt.Add(-minDelay))"}},
+		edits: []edit{{"resources/webhook/lane_settle.go", "d.failedAt.Add(minDelay))", "d.failedAt.Add(-minDelay))"}},
 		in:    "resources/webhook", test: "TestEveryResendWaits", output: `503: it is sent again after`,
 	},
 	{
 		rule: "Every retry waits for its delay.", broken: "a rejected event is used as an early retry",
-		edits: []edit{{"resources/webhook/settle.go", "!d.rejected && (first", "(first"}},
+		edits: []edit{{"resources/webhook/lane_settle.go", "!d.rejected && (first", "(first"}},
 		in:    "resources/webhook", test: "TestRejectedEventKeepsItsSchedule", output: `was tried`,
 	},
 	{
 		rule: "A process that survives the loss of its claim reports its outcomes.", broken: "outcomes are not reported to the next holder",
-		edits: []edit{{"resources/webhook/run.go", "\tdefer lp.reportUnrecorded()\n", ""}},
+		edits: []edit{{"resources/webhook/loop.go", "\tdefer lp.reportUnrecorded()\n", ""}},
 		in:    "resources/webhook", test: "TestFencedHolderReportsItsOutcomes", output: `not within the time|timed out`,
 	},
 	{
@@ -154,17 +154,17 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A report settles only the events that its own run left in doubt.", broken: "any run's report counts",
-		edits: []edit{{"resources/webhook/persist.go", "d.orphanEpoch != epoch ||", "d.orphanEpoch == 0 ||"}},
+		edits: []edit{{"resources/webhook/lane_persist.go", "d.orphanEpoch != epoch ||", "d.orphanEpoch == 0 ||"}},
 		in:    "resources/webhook", test: "TestApplyReport", output: `earlier run`,
 	},
 	{
 		rule: "An added topic follows start.", broken: "an added topic begins at the cursor",
-		edits: []edit{{"resources/webhook/selection.go", "\tcase grown:\n", "\tcase grown && false:\n"}},
+		edits: []edit{{"resources/webhook/ledger_history.go", "\tcase grown:\n", "\tcase grown && false:\n"}},
 		in:    "resources/webhook", test: "TestAddedTopicStartsNow", output: `the receiver got`,
 	},
 	{
 		rule: "An added topic follows start.", broken: "an added topic begins at the latest edit",
-		edits: []edit{{"resources/webhook/selection.go", "if before.Rev <= last || ", "if true || "}},
+		edits: []edit{{"resources/webhook/ledger_history.go", "if before.Rev <= last || ", "if true || "}},
 		in:    "resources/webhook", test: "TestAddedTopicStartsNow", output: `the receiver got`,
 	},
 	{
@@ -174,7 +174,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An event is called delivered only if it was.", broken: "a dead letter that is displaced leaves no note",
-		edits: []edit{{"resources/webhook/settle.go", "l.drop(&delivery{ref: oldest.ref}, reason, now)", "_ = reason"}},
+		edits: []edit{{"resources/webhook/lane_settle.go", "l.drop(&delivery{ref: oldest.ref}, reason, now)", "_ = reason"}},
 		in:    "resources/webhook", test: "TestFindEvent", output: `bad1 is .*delivered`,
 	},
 	{
@@ -189,22 +189,22 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A failing receiver is tested periodically, without using up attempts.", broken: "an early retry is an attempt",
-		edits: []edit{{"resources/webhook/settle.go", "	d.attempt--\n	l.waitUntil(", "	l.waitUntil("}},
+		edits: []edit{{"resources/webhook/lane_settle.go", "	d.attempt--\n	l.waitUntil(", "	l.waitUntil("}},
 		in:    "resources/webhook", test: "TestReceiverRecovers", output: `after \d attempts`,
 	},
 	{
 		rule: "When a receiver recovers, waiting events are retried soon.", broken: "waiting events keep their retry times",
-		edits: []edit{{"resources/webhook/settle.go", "l.expediteRetries(&before, now)", "_ = now"}},
+		edits: []edit{{"resources/webhook/lane_settle.go", "l.expediteRetries(&before, now)", "_ = now"}},
 		in:    "resources/webhook", test: "TestReceiverRecovers", output: `is tried after`,
 	},
 	{
 		rule: "Retry-After pauses all requests to the receiver.", broken: "Retry-After delays only one event",
-		edits: []edit{{"resources/webhook/pacer.go", "	at = p.pausedUntil\n", "	at = time.Time{}\n"}},
+		edits: []edit{{"resources/webhook/admission_pacer.go", "	at = p.pausedUntil\n", "	at = time.Time{}\n"}},
 		in:    "resources/webhook", test: "TestRetryAfterSlowsTheLane", output: `was sent before the hour was over`,
 	},
 	{
 		rule: "With validation, nothing is sent before the handshake succeeds.", broken: "events are sent after a refused validation",
-		edits: []edit{{"resources/webhook/validation.go", "return false, v.retryAt", "return true, v.retryAt"}},
+		edits: []edit{{"resources/webhook/admission_validation.go", "return false, v.retryAt", "return true, v.retryAt"}},
 		in:    "resources/webhook", test: "TestValidationPrecedesDelivery", output: `came (OPTIONS ){1,2}POST|it shows`,
 	},
 	{
@@ -214,7 +214,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Each webhook begins before any catches up.", broken: "a webhook doesn't wait for those that are starting",
-		edits: []edit{{"resources/webhook/startgate.go", "if a.startup.hasAdmitted && now", "if false && now"}},
+		edits: []edit{{"resources/webhook/admission_startgate.go", "if a.startup.hasAdmitted && now", "if false && now"}},
 		in:    "resources/webhook", test: "TestStartingWebhooksGoFirst", output: `while another webhook starts`,
 	},
 	{
@@ -224,7 +224,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An event that blocks others has a notice.", broken: "a blocked key is silent",
-		edits: []edit{{"resources/webhook/blocker.go", "l.spec.Ordering != orderNone && d.key != d.ref", "false"}},
+		edits: []edit{{"resources/webhook/lane_doubt.go", "l.spec.Ordering != orderNone && d.key != d.ref", "false"}},
 		in:    "resources/webhook", test: "TestEventsThatBlockOthers", output: `want a blocker: true`,
 	},
 	{
@@ -244,27 +244,27 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An operator request is applied once.", broken: "the holder that follows does it again",
-		edits: []edit{{"resources/webhook/commands.go", "return a.Rev == ask.Rev })", "return a.Rev < 0 })"}},
+		edits: []edit{{"resources/webhook/lane_ask.go", "return a.Rev == ask.Rev })", "return a.Rev < 0 })"}},
 		in:    "resources/webhook", test: "TestOperatorRequestsAreAppliedOnce", output: `the next holder did it again`,
 	},
 	{
 		rule: "A spec that is put again enables a webhook that was disabled.", broken: "the webhook stays disabled",
-		edits: []edit{{"resources/webhook/persist.go", "c.Disabled.Spec >= l.specRev", "c.Disabled.Spec <= l.specRev"}},
+		edits: []edit{{"resources/webhook/lane_persist.go", "c.Disabled.Spec >= l.specRev", "c.Disabled.Spec <= l.specRev"}},
 		in:    "resources/webhook", test: "TestDisabledWebhookKeepsEverything", output: `after the spec was put again`,
 	},
 	{
 		rule: "An event has the same time in every attempt.", broken: "a holder that follows gives it another time",
-		edits: []edit{{"resources/webhook/persist.go", "Key: d.key, First: d.firstAttemptAt,", "Key: d.key,"}},
+		edits: []edit{{"resources/webhook/lane_persist.go", "Key: d.key, First: d.firstAttemptAt,", "Key: d.key,"}},
 		in:    "resources/webhook", test: "TestTimeOfAnEventStaysTheSame", output: `after a crash`,
 	},
 	{
 		rule: "A replay resends delivered events, and skips no undelivered one.", broken: "the log is taken up further on",
-		edits: []edit{{"resources/webhook/commands.go", "if after.Compare(taken) > 0 {", "if after.Rev < 0 {"}},
+		edits: []edit{{"resources/webhook/lane_ask.go", "if after.Compare(taken) > 0 {", "if after.Rev < 0 {"}},
 		in:    "resources/webhook", test: "TestOperatorsDecide$", output: `was done`,
 	},
 	{
 		rule: "A replay keeps the order within each key.", broken: "all waiting events are sent at once",
-		edits: []edit{{"resources/webhook/commands.go", "l.active[d.ref] != nil || !l.isFirstOfKey(d)", "l.active[d.ref] != nil"}},
+		edits: []edit{{"resources/webhook/lane_ask.go", "l.active[d.ref] != nil || !l.isFirstOfKey(d)", "l.active[d.ref] != nil"}},
 		in:    "resources/webhook", test: "TestOperatorsDecideAboutAllThatWaits", output: `want the first of each`,
 	},
 	{
@@ -299,17 +299,17 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A webhook that is pruned and put back continues.", broken: "a prune counts as a removal",
-		edits: []edit{{"resources/webhook/resume.go", " && !origin.IsPruned(stored)", ""}},
+		edits: []edit{{"resources/webhook/loop_resume.go", " && !origin.IsPruned(stored)", ""}},
 		in:    "resources/webhook", test: "TestWebhookThatIsPutAgain", output: `1 events were sent`,
 	},
 	{
 		rule: "A webhook that is pruned and put back continues.", broken: "a webhook that never ran starts at its return",
-		edits: []edit{{"resources/webhook/resume.go", "origin.Mark.Created != 0 &&", "false &&"}},
+		edits: []edit{{"resources/webhook/loop_resume.go", "origin.Mark.Created != 0 &&", "false &&"}},
 		in:    "resources/webhook", test: "TestWebhookThatIsPrunedBeforeItRuns", output: `want the last 3`,
 	},
 	{
 		rule: "Skipped events are shown until they are replayed.", broken: "a replay leaves the skipped range",
-		edits: []edit{{"resources/webhook/commands.go", "\tl.history.removeSkips(after, until)\n", ""}},
+		edits: []edit{{"resources/webhook/lane_ask.go", "\tl.history.removeSkips(after, until)\n", ""}},
 		in:    "resources/webhook", test: "TestSkippedEventsAreShownUntilTheyAreReplayed", output: `the skipped ranges are`,
 	},
 	{
@@ -324,12 +324,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Unanswered requests count towards a trial on another node.", broken: "the node learns of no unanswered request",
-		edits: []edit{{"resources/webhook/run.go", "lp.lane.pacer.recordAnswer(r.outcome.err, now)", "_ = now"}},
+		edits: []edit{{"resources/webhook/loop.go", "lp.lane.pacer.recordAnswer(r.outcome.err, now)", "_ = now"}},
 		in:    "resources/webhook", test: "TestUnansweredRequestsAreReported", output: `want an unanswered`,
 	},
 	{
 		rule: "The next holder tests a silent receiver.", broken: "a moved webhook waits for its schedule",
-		edits: []edit{{"resources/webhook/persist.go", "l.pacer.resumeOutage(now)\n\t}", "_ = now\n\t}"}},
+		edits: []edit{{"resources/webhook/lane_persist.go", "l.pacer.resumeOutage(now)\n\t}", "_ = now\n\t}"}},
 		in:    "resources/webhook", test: "TestNextHolderTestsASilentReceiver", output: `want 1 events`,
 	},
 }

@@ -18,7 +18,7 @@ import (
 //   - when it is the oldest of its topic on this node and the topic has its turn. So a few cursors are all written within
 //     seconds, and a publisher that a node with other limits has refused can soon continue.
 //
-// exclusion.go handles the events that a stored cursor has not passed for this reason.
+// ledger_exclusion.go handles the events that a stored cursor has not passed for this reason.
 const (
 	// maxLazySkips limits the skipped events that the next holder reads again after a crash.
 	maxLazySkips = 2000
