@@ -247,3 +247,24 @@ func (a *admission) requestHostPermit() {
 
 // isHostDelayed reports whether the run has been waiting for a host permit for a long time.
 func (a *admission) isHostDelayed() bool { return a.host.delayed }
+
+// login is the state of the login that precedes a delivery if the run has no access token. The delivery has no intent,
+// permit or connection slot meanwhile, so a token endpoint that hangs holds up nobody at the receiver.
+type login struct {
+	pending bool
+	ended   bool  // the next delivery may start
+	err     error // with which that delivery fails
+}
+
+// needsLogin reports whether the next delivery has to wait for a login.
+func (a *admission) needsLogin() bool {
+	return a.spec.Auth.NeedsToken() && (a.login.pending || !a.login.ended && !a.tokens.HasToken())
+}
+
+// requestLogin starts a login if a delivery is waiting for one.
+func (a *admission) requestLogin() {
+	if a.shortage == needsToken && !a.login.pending {
+		a.login.pending = true
+		a.group.Go(func() { a.grants <- grant{kind: loggedIn, err: a.sender.logIn(a.ctx)} })
+	}
+}

@@ -405,6 +405,16 @@ func (l *lane) isIdle() bool {
 	return len(l.active) == 0 && len(l.changes) == 0 && !l.cursorDirty && l.numSkipped == 0
 }
 
+// needsIntent reports whether the next holder must know about the attempt of d:
+//
+//   - The other modes must not repeat it.
+//   - With an ordering, only the last event of a key may be repeated: 1 2 2, but not 1 2 1 2.
+//   - An event with a ledger entry must count its attempts and keep to retry.schedule.
+//   - An event without a time gets that of its first attempt, which must be the same in a repeat.
+func (l *lane) needsIntent(d *delivery) bool {
+	return l.spec.Delivery != modeAtLeast || l.spec.Ordering != orderNone || d.dir != "" || d.event == nil || l.spec.lacksTime(d.event)
+}
+
 // dueHeap is a min-heap of the deliveries scheduled for an attempt or a probe, ordered by due time and then by log
 // position.
 type dueHeap []*delivery

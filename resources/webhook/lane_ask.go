@@ -1,22 +1,15 @@
 package webhook
 
 import (
-	"cmp"
 	"container/heap"
-	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -214,108 +207,3 @@ const (
 	// answerMargin is the time that a holder needs to store the result of a test event.
 	answerMargin = time.Second
 )
-
-// TestEvent is an event that is sent to one webhook without being published. Empty fields have defaults.
-type TestEvent struct {
-	Type string          `json:"type,omitempty"` // default: drm.test
-	Data json.RawMessage `json:"data,omitempty"` // default: {"test": true}
-}
-
-// TestResult is the receiver's response to a test event.
-type TestResult struct {
-	ID        string `json:"id"` // sent as webhook-id
-	Delivered bool   `json:"delivered"`
-	Took      string `json:"took"`
-	Status    int    `json:"status,omitempty"` // 0 if there was no response
-	Error     string `json:"error,omitempty"`
-	Response  string `json:"response,omitempty"` // at most log_response_bytes of the body
-}
-
-// testAsk is the operator request to send a test event.
-type testAsk struct {
-	Do Action `json:"do"`
-	TestEvent
-	ID      string           `json:"id"`
-	Timeout cluster.Duration `json:"timeout,omitempty"` // shortens the spec's timeout
-}
-
-// Test makes the holder send one test event, with the webhook's credentials, signature, transform and network rules.
-// The event bypasses filter, queue, limits and breaker, is sent even by a disabled webhook, and is never retried.
-// Errors are those of Carry; a failed request is returned as a result.
-func (o *Operator) Test(ctx context.Context, id string, e TestEvent) (TestResult, error) {
-	ask := testAsk{Do: actionTest, TestEvent: e, ID: "test_" + strings.ToLower(rand.Text())}
-	if _, err := o.loadLedger(ctx, id); err != nil {
-		return TestResult{}, err
-	}
-	if deadline, ok := ctx.Deadline(); ok {
-		left := time.Until(deadline)
-		ask.Timeout = cluster.Duration(max(left-answerMargin, left/2).Round(100 * time.Millisecond))
-	}
-	k := cluster.Key{Kind: Kind, ID: id}
-	if _, err := state.Request(ctx, o.store, k, ask); err != nil {
-		return TestResult{}, err
-	}
-	paths := make([]string, maxTestResults)
-	for i := range paths {
-		paths[i] = cluster.StatePath(k, testsDir+strconv.Itoa(i))
-	}
-	found, err := o.store.Read(ctx, paths...)
-	if err != nil {
-		return TestResult{}, fmt.Errorf("read the result of the test: %w", err)
-	}
-	for _, r := range found {
-		var result TestResult
-		if json.Unmarshal(r.Value, &result) == nil && result.ID == ask.ID {
-			return result, nil
-		}
-	}
-	return TestResult{}, fmt.Errorf("%w: it stored no test result; if it runs an older release, upgrade it", ErrRefused)
-}
-
-// testEvents tracks the test events of a run.
-type testEvents struct {
-	results  chan finishedTest
-	finished int // selects the ledger entry for the next result
-}
-
-// finishedTest is the result of a test event, with the operator request that caused it.
-type finishedTest struct {
-	ask    state.Ask
-	result TestResult
-}
-
-// startTest sends a test event on another goroutine.
-func (lp *loop) startTest(ask state.Ask, t testAsk) {
-	e := events.Event{
-		Topic: "drm.test", ID: t.ID, Type: cmp.Or(t.Type, "drm.test"), Source: "drm/" + lp.claim.Key.String(), Time: time.Now().UTC(),
-		ContentType: resources.ContentJSON, Data: t.Data,
-	}
-	if e.Data == nil {
-		e.Data = []byte(`{"test":true}`)
-	}
-	timeout, denied := time.Duration(cmp.Or(t.Timeout, lp.spec.Timeout)), lp.admission.admitTest()
-	lp.group.Go(func() {
-		ctx, cancel := limit.WithTimeout(lp.ctx, timeout, fmt.Errorf("no answer within %s", timeout)).FixDeadline()
-		defer cancel()
-		o := outcome{err: denied}
-		if denied == nil {
-			o = lp.sender.attempt(ctx, e, 0, lp.claim.Epoch, nil)
-		}
-		result := TestResult{ID: e.ID, Delivered: o.verdict == delivered, Took: o.duration.Round(time.Millisecond).String(), Status: o.status, Response: o.body}
-		if o.err != nil {
-			result.Error = o.err.Error()
-		}
-		select {
-		case lp.tests.results <- finishedTest{ask, result}:
-		case <-lp.abandoned:
-		}
-	})
-}
-
-// finishTest queues the write of a test event's result, and then the answer to its operator request.
-func (lp *loop) finishTest(t finishedTest) {
-	name := testsDir + strconv.Itoa(lp.tests.finished%maxTestResults)
-	lp.tests.finished++
-	lp.lane.changes[name] = append(lp.lane.changes[name], state.Change{Name: name, Value: mustMarshal(t.result)})
-	lp.writer.addAnswer(t.ask)
-}

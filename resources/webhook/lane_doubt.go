@@ -2,19 +2,15 @@ package webhook
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/feed/notice"
+	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/post"
 )
-
-// blocker is an event in doubt that holds up later events until an operator replays or drops it.
-type blocker struct {
-	delivery *delivery // nil if there is no blocker
-	since    time.Time // when the event was left to the operator
-	reason   string    // names the event, what it blocks, and the remedy
-}
 
 // isBlocker reports whether later events wait until an operator decides about d. An event that was replayed after it
 // had been settled is its own ordering key, so no event waits behind it.
@@ -43,41 +39,81 @@ func (l *lane) findBlocker() *delivery {
 	return slices.MinFunc(blockers, compareDoubts)
 }
 
+// findDoubtsAfter searches the events that were left to an operator after a time. It returns the oldest, or nil, and
+// the time of the newest.
+func (l *lane) findDoubtsAfter(after time.Time) (oldest *delivery, newest time.Time) {
+	for _, d := range l.unsettled {
+		if !d.needsOperator() || !d.failedAt.After(after) {
+			continue
+		}
+		if oldest == nil || compareDoubts(d, oldest) < 0 {
+			oldest = d
+		}
+		newest = times.Later(newest, d.failedAt)
+	}
+	return oldest, newest
+}
+
+// handleInDoubt applies the spec's policy to an event that may have reached the receiver.
+func (l *lane) handleInDoubt(d *delivery, o outcome, now time.Time) {
+	switch l.spec.chooseDoubtPolicy() {
+	case doubtRetry:
+		l.retryOrDeadLetter(d, o, now)
+	case doubtDrop:
+		l.drop(d, fmt.Sprintf(`in_doubt is "drop": %v`, o.err), now)
+	case doubtProbe:
+		d.dueAt = now
+		l.putEntry(d, doubtDir, entry{Since: now, Next: now, Status: o.status, Reason: o.err.Error()})
+		l.schedule(d, now)
+		l.onFate(resources.FateInDoubt, d)
+	default:
+		d.dueAt, d.failedAt = time.Time{}, now
+		l.putEntry(d, doubtDir, entry{Since: now, Status: o.status, Reason: l.explainDoubt(o)})
+		l.onFate(resources.FateInDoubt, d)
+	}
+}
+
+// explainDoubt returns the reason to store for an event that waits for an operator. If the receiver closed the
+// connection, the reason names the remedies.
+func (l *lane) explainDoubt(o outcome) string {
+	switch {
+	case !o.hungUp:
+		return o.err.Error()
+	case l.spec.Connection == post.ExpectContinue:
+		return o.err.Error() + "; the receiver hung up despite connection: expect_continue; in_doubt: probe would ask it"
+	}
+	return o.err.Error() + "; the receiver hung up: connection: expect_continue reduces such doubt, and in_doubt: probe resolves it"
+}
+
+// maxProbes is the number of inconclusive probes after which an event is left to an operator.
+const maxProbes = 20
+
+var errUnseen = errors.New("the probe found that the receiver does not have the event")
+
+// finishProbe applies the result of a probe. An event that the receiver has is delivered, and one that it lacks is
+// retried. An inconclusive probe is repeated with backoff.
+func (l *lane) finishProbe(d *delivery, result probeResult, err error, now time.Time) {
+	delete(l.active, d.ref)
+	switch result {
+	case probeSeen:
+		l.updatePacer(outcome{verdict: delivered}, now)
+		l.settleWithoutEntry(d, resources.FateDelivered, now)
+	case probeUnseen:
+		l.retryOrDeadLetter(d, outcome{err: errUnseen}, now)
+	default:
+		e := entry{Since: now, Reason: fmt.Sprintf("query the receiver for the event: %v", err)}
+		d.dueAt, d.failedAt = time.Time{}, now
+		d.probes++
+		if d.probes < maxProbes {
+			d.dueAt = now.Add(min(time.Second<<d.probes, 5*time.Minute))
+		}
+		e.Next = d.dueAt
+		l.putEntry(d, doubtDir, e)
+		l.schedule(d, now)
+	}
+}
+
 // compareDoubts orders events in doubt by the time at which they were left to an operator, and then by position.
 func compareDoubts(a, b *delivery) int {
 	return cmp.Or(a.failedAt.Compare(b.failedAt), cmp.Compare(a.ref, b.ref))
-}
-
-// notifyBlocked logs and publishes a new blocker, or the recovery after the last one. Only one blocker is reported at a
-// time, so that a crash with hundreds of events in doubt causes one notice.
-func (s *statusReporter) notifyBlocked() {
-	last := s.blocker
-	if d := last.delivery; d != nil && s.lane.isBlocker(d) && d.failedAt.Equal(last.since) {
-		return
-	}
-	d := s.lane.findBlocker()
-	if d == nil {
-		s.blocker = blocker{}
-		if last.delivery != nil && s.lane.pacer.failingSince.IsZero() && s.lane.disabled == nil {
-			s.notifyRecovered(time.Time{}) // a failing webhook recovers with its next delivery instead
-		}
-		return
-	}
-	s.blocker = blocker{d, d.failedAt, s.explainBlocker(d)}
-	s.runLogger().Warn("an event in doubt blocks later events", "event", d.ref, "err", s.blocker.reason)
-	s.notices.Add(notice.Blocked, notice.Data{State: stateInDoubt, Since: d.failedAt, Reason: s.blocker.reason, Event: eventName(d.ref)})
-}
-
-// explainBlocker returns the reason of the blocker d. An ordering key is part of the event's data, so it is quoted,
-// and shortened, only if the spec is known to select the event.
-func (s *statusReporter) explainBlocker(d *delivery) string {
-	blocked := "all later events"
-	if s.spec.Ordering == orderKey && d.key != d.ref {
-		blocked = "its ordering key"
-		if s.spec.hasSelected(candidate{d.ref, d.match}) {
-			blocked = fmt.Sprintf("the ordering key %.100q", d.key)
-		}
-	}
-	return fmt.Sprintf("%[1]s is in doubt and blocks %[2]s: check it with the receiver, then run drm replay %[3]s %[1]s or drm drop %[3]s %[1]s",
-		eventName(d.ref), blocked, s.claim.Key)
 }

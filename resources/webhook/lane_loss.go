@@ -2,11 +2,8 @@ package webhook
 
 import (
 	"container/heap"
-	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/events"
@@ -14,9 +11,6 @@ import (
 
 // reasonGone is the reason of a ledger entry that has outlived its event.
 const reasonGone = "the event is gone from the log, and can't be replayed"
-
-// errGone is why the replay of a named event is refused.
-var errGone = errors.New("it is gone from the log; publish it again, and remove its record with drm drop")
 
 // isGone reports whether the event ref is known to have left the log.
 func (l *lane) isGone(ref string) bool { return l.notes.byRef[ref].Gone || l.hasLeftLog(ref) }
@@ -63,61 +57,69 @@ func (l *lane) countUnsettled(ref string, now time.Time) {
 	}
 }
 
-// handleGone handles an attempt whose event is gone, and counts a gap unless trim has done so.
-func (lp *loop) handleGone(d *delivery, now time.Time) {
-	before := lp.lane.sumLosses().Unsettled
-	lp.lane.abandonGone(d, now)
-	if lp.lane.sumLosses().Unsettled > before {
-		lp.meter.Gap()
-	}
-	lp.status.lossCheckAt = now
+// editLosses returns the holder's record for a change, which is written with the next cursor.
+func (l *lane) editLosses() *lossRecord {
+	l.losses.changed, l.cursorDirty = true, true
+	return &l.losses.own
 }
 
-// markGone sets Gone in the deliveries whose events have left the log. An event that is being sent may be in memory.
-func (o *Operator) markGone(ctx context.Context, l ledger, all []Delivery) error {
-	missing, topics := map[string]bool{}, []string{}
-	for _, d := range all {
-		if topic, _, _, err := events.ParseRef(d.Event); err == nil && d.State != Sending && l.cursor != nil && len(l.cursor.Topics) > 0 {
-			missing[d.Event], topics = true, append(topics, topic)
-		}
+// forgetGaps discards the positions of the counted gaps, which mean nothing in another log.
+func (l *lane) forgetGaps() {
+	if l.losses.own.span != (span{}) {
+		own := l.editLosses()
+		own.span, l.losses.counted = span{}, events.Position{}
 	}
-	slices.Sort(topics)
-	if topics = slices.Compact(topics); len(topics) > maxListedTopics {
-		topics = []string{"*"}
-	}
-	err := events.List(ctx, o.store, topics, func(e events.Listed) error {
-		delete(missing, e.Ref())
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	for i := range all {
-		d := &all[i]
-		d.Gone = missing[d.Event] || l.notes[d.Event].Gone
-		if d.Gone && !strings.HasPrefix(d.Reason, reasonGone) {
-			d.Reason = reasonGone + "; " + d.Reason
-		}
-	}
-	return nil
 }
 
-// maxListedTopics is the number of topics beyond which markGone lists the whole log instead of each topic.
-const maxListedTopics = 32
+// countGap stores the loss that the source has reported with err. It returns false if the events are counted already,
+// or were consumed before a replay. If that is true of only some of them, the number of the others is unknown.
+func (l *lane) countGap(err error, now time.Time) bool {
+	var gap span
+	if e, ok := errors.AsType[*events.GapError](err); ok {
+		gap = span{e.From, e.To}
+	}
+	n := 0
+	if counter := (interface{ CountLost() int })(nil); errors.As(err, &counter) {
+		n = counter.CountLost()
+	}
+	if e, ok := errors.AsType[*topicGapError](err); ok { // a stream reports each loss once, in ranges that may overlap
+		l.losses.adoptTrimmed(e.trimmed)
+		known := laterPosition(l.history.findReplayEnd(), l.losses.counted)
+		known = laterPosition(known, e.trimmed.Examined)
+		if gap.To.Compare(known) <= 0 {
+			return false
+		}
+		if gap.From.Compare(known) <= 0 {
+			n = 0
+		}
+	}
+	own := l.editLosses()
+	if n > 0 {
+		own.Events += n
+	} else {
+		own.Uncounted++
+	}
+	own.describeLoss(gap, err.Error(), now)
+	return true
+}
 
-// excludeGone removes the events that are gone from the plan of a replay. It returns an ErrNoEvent error if the
-// operator has named one.
-func (p *Plan) excludeGone(c Choice) error {
-	isGone := func(d Delivery) bool { return d.Gone }
-	i := slices.IndexFunc(p.Events, isGone)
-	if p.Do != Replay || i < 0 {
-		return nil
+// isCountedAsLost reports whether trim has counted and deleted the queued event of d.
+func (l *lane) isCountedAsLost(d *delivery) bool {
+	trimmed := &l.losses.trimmed
+	if trimmed.Events == 0 {
+		return false
 	}
-	first, n := p.Events[i].Name(), len(p.Events)
-	p.Events = slices.DeleteFunc(p.Events, isGone)
-	p.Gone = n - len(p.Events)
-	if c.All == "" {
-		return fmt.Errorf("replay event %s: %w: %w", first, ErrNoEvent, errGone)
+	topic, _, at, _ := events.ParseRef(d.ref)
+	return trimmed.contains(at) && l.isGone(d.ref) && !l.history.excludesEvent(topic, at)
+}
+
+// sumLosses returns the webhook's losses, without the queued events that an enabled webhook will still send.
+func (l *lane) sumLosses() Losses {
+	own := l.losses.own
+	for _, d := range l.queue {
+		if l.disabled == nil && d.event != nil && l.isCountedAsLost(d) {
+			own.Sent++
+		}
 	}
-	return nil
+	return sumLosses(l.losses.trimmed, own)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/feed/checkpoint"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -309,4 +310,87 @@ func (l *lane) takeOrphan(ref string, epoch int64) *delivery {
 	}
 	d.orphanEpoch = 0
 	return d
+}
+
+// restartLog continues where the stream has become another log, as cause says: at its start, or after the messages that
+// it has kept.
+func (l *lane) restartLog(cause error) {
+	var after events.Position
+	if rewind, ok := errors.AsType[*checkpoint.RewindError](cause); ok && rewind.Kept > 0 {
+		if after = l.position; uint64(after.Rev) > rewind.Kept {
+			after = events.Position{Rev: int64(rewind.Kept), Name: checkpoint.AfterAllNames}
+		}
+	}
+	l.startLog(after)
+	l.queue, l.needsSeek = nil, true
+}
+
+// disown edits the ledger of another account before the lane is restored from it, and queues the same changes for the
+// store. All its events become inherited dead letters. Its attempts, reasons and ordering keys are deleted, because
+// they may quote that account's data or responses.
+func (l *lane) disown(found *ledger, now time.Time) {
+	dead := found.entries[deadDir]
+	for ref, e := range dead {
+		dead[ref] = entry{Attempt: e.Attempt, First: e.First, Since: e.Since, Reason: errInherited.Error(), Match: matchInherited}
+		l.changes[ref] = []state.Change{{Name: deadDir + ref, Value: mustMarshal(dead[ref])}}
+	}
+	for _, f := range found.orphanedIntents() {
+		if f.Unsent {
+			found.entries[waitingDir][f.Event] = entry{}
+			continue
+		}
+		found.entries[doubtDir][f.Event] = entry{Attempt: f.Attempt, First: f.First}
+		delete(found.entries[waitingDir], f.Event)
+		l.queueDelete(f.Event, waitingDir)
+	}
+	for _, dir := range []string{waitingDir, doubtDir} {
+		for ref, e := range found.entries[dir] {
+			d := &delivery{ref: ref, attempt: e.Attempt, firstAttemptAt: e.First}
+			l.trackUnsettled(d, dir, 0)
+			l.withhold(d, errInherited, now)
+		}
+		clear(found.entries[dir])
+	}
+	for slot := range found.attempts {
+		l.queueDelete(attemptsDir+slot, "")
+	}
+	c := found.cursor
+	found.attempts, c.Flight, c.Taken, c.Aside = nil, nil, nil, nil
+}
+
+// checkpoints holds a lane's checkpoint of its stream, as it is now and as it was last written.
+type checkpoints struct {
+	current, stored checkpoint.Stream
+	deferredAcks    []string // see releaseAcks
+}
+
+// releaseAcks returns the refs that may be acknowledged now, and defers those after the stored position: excluded
+// events behind a queued one. A stream may delete what is acknowledged, which the next run would take for a loss.
+func (c *checkpoints) releaseAcks(refs []string) (released []string) {
+	lastRead := c.current.Consumed
+	if n := len(c.current.Read); n > 0 {
+		lastRead = c.current.Read[n-1]
+	}
+	isAhead := func(ref string) bool {
+		_, _, at, _ := events.ParseRef(ref)
+		return uint64(at.Rev) > c.stored.Consumed && uint64(at.Rev) <= lastRead
+	}
+	for len(c.deferredAcks) > 0 && !isAhead(c.deferredAcks[0]) {
+		released, c.deferredAcks = append(released, c.deferredAcks[0]), c.deferredAcks[1:]
+	}
+	for _, ref := range refs {
+		if isAhead(ref) {
+			c.deferredAcks = append(c.deferredAcks, ref)
+		} else {
+			released = append(released, ref)
+		}
+	}
+	return released
+}
+
+// prepareWrite returns the checkpoint to store in a cursor at the given position.
+func (c *checkpoints) prepareWrite(at events.Position) checkpoint.Stream {
+	c.current.Consume(uint64(at.Rev))
+	c.stored = c.current.ForgetRead()
+	return c.stored
 }

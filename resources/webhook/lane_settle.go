@@ -2,7 +2,6 @@ package webhook
 
 import (
 	"container/heap"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -80,76 +78,6 @@ func (l *lane) handleRefused(d *delivery, o outcome, now time.Time) {
 		l.retryUncounted(d, o, now)
 	default:
 		l.retryOrDeadLetter(d, o, now)
-	}
-}
-
-// chooseDoubtPolicy returns the policy for events in doubt that follows from the fields delivery and in_doubt.
-func (s *spec) chooseDoubtPolicy() string {
-	switch {
-	case s.Delivery == modeAtLeast:
-		return doubtRetry
-	case s.Delivery == modeOnce && s.InDoubt == doubtRetry:
-		return doubtHold
-	}
-	return s.InDoubt
-}
-
-// handleInDoubt applies the spec's policy to an event that may have reached the receiver.
-func (l *lane) handleInDoubt(d *delivery, o outcome, now time.Time) {
-	switch l.spec.chooseDoubtPolicy() {
-	case doubtRetry:
-		l.retryOrDeadLetter(d, o, now)
-	case doubtDrop:
-		l.drop(d, fmt.Sprintf(`in_doubt is "drop": %v`, o.err), now)
-	case doubtProbe:
-		d.dueAt = now
-		l.putEntry(d, doubtDir, entry{Since: now, Next: now, Status: o.status, Reason: o.err.Error()})
-		l.schedule(d, now)
-		l.onFate(resources.FateInDoubt, d)
-	default:
-		d.dueAt, d.failedAt = time.Time{}, now
-		l.putEntry(d, doubtDir, entry{Since: now, Status: o.status, Reason: l.explainDoubt(o)})
-		l.onFate(resources.FateInDoubt, d)
-	}
-}
-
-// explainDoubt returns the reason to store for an event that waits for an operator. If the receiver closed the
-// connection, the reason names the remedies.
-func (l *lane) explainDoubt(o outcome) string {
-	switch {
-	case !o.hungUp:
-		return o.err.Error()
-	case l.spec.Connection == post.ExpectContinue:
-		return o.err.Error() + "; the receiver hung up despite connection: expect_continue; in_doubt: probe would ask it"
-	}
-	return o.err.Error() + "; the receiver hung up: connection: expect_continue reduces such doubt, and in_doubt: probe resolves it"
-}
-
-// maxProbes is the number of inconclusive probes after which an event is left to an operator.
-const maxProbes = 20
-
-var errUnseen = errors.New("the probe found that the receiver does not have the event")
-
-// finishProbe applies the result of a probe. An event that the receiver has is delivered, and one that it lacks is
-// retried. An inconclusive probe is repeated with backoff.
-func (l *lane) finishProbe(d *delivery, result probeResult, err error, now time.Time) {
-	delete(l.active, d.ref)
-	switch result {
-	case probeSeen:
-		l.updatePacer(outcome{verdict: delivered}, now)
-		l.settleWithoutEntry(d, resources.FateDelivered, now)
-	case probeUnseen:
-		l.retryOrDeadLetter(d, outcome{err: errUnseen}, now)
-	default:
-		e := entry{Since: now, Reason: fmt.Sprintf("query the receiver for the event: %v", err)}
-		d.dueAt, d.failedAt = time.Time{}, now
-		d.probes++
-		if d.probes < maxProbes {
-			d.dueAt = now.Add(min(time.Second<<d.probes, 5*time.Minute))
-		}
-		e.Next = d.dueAt
-		l.putEntry(d, doubtDir, e)
-		l.schedule(d, now)
 	}
 }
 
@@ -282,16 +210,6 @@ func (l *lane) recordAttempt(d *delivery, o outcome, now time.Time) {
 	name := attemptsDir + strconv.Itoa(l.nextFailureSlot)
 	l.nextFailureSlot = (l.nextFailureSlot + 1) % maxRecentFailures
 	l.changes[name] = append(l.changes[name], state.Change{Name: name, Value: mustMarshal(a)})
-}
-
-// delayAfter returns the delay after the given attempt, counted from 1: its step of the schedule, with jitter.
-func (r *retrySpec) delayAfter(attempt int) time.Duration {
-	if len(r.Schedule) == 0 {
-		return 0
-	}
-	step := time.Duration(r.Schedule[min(max(attempt, 1), len(r.Schedule))-1])
-	spread := time.Duration(r.Jitter * float64(step))
-	return resources.Jitter(step-spread, step+spread)
 }
 
 // popEarlyRetry removes and returns the waiting delivery that is due first, if an early retry is due, and otherwise

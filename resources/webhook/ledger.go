@@ -8,6 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/checkpoint"
 	"github.com/drm-cluster/drm/state"
 )
@@ -95,6 +96,9 @@ func (c *cursor) furthest() events.Position {
 	}
 	return c.At
 }
+
+// stamp identifies the spec under which c was written.
+func (c *cursor) stamp() control.Stamp { return control.Stamp{Account: c.Account, SpecRev: c.Spec} }
 
 // replayRange describes a replay that ends before the end of the log. It duplicates a mask, in the format that older
 // releases read.
@@ -258,6 +262,60 @@ func (l ledger) orphanedIntents() (left []intent) {
 		}
 	}
 	return left
+}
+
+// inferMatches sets the match of entries that an older release has attempted under the filter of s, if that filter
+// reads the clock and so can't be asked again.
+func (l ledger) inferMatches(s *spec) {
+	if l.history == nil || !readsClock(s.Filter.String()) {
+		return
+	}
+	for _, entries := range l.entries {
+		for ref, e := range entries {
+			if e.Match == "" && e.Attempt > 0 && l.history.hasOnlyRule(s, ref) {
+				e.Match = s.hashRule()
+				entries[ref] = e
+			}
+		}
+	}
+}
+
+// deriveFate returns the fate of an event that is in the log and has no entry in the ledger. Such an event was
+// delivered if a selection includes it and no note overrides that. read loads the event.
+func (l ledger) deriveFate(id string, e events.Listed, read func() (events.Event, error)) (*Delivery, error) {
+	ref, ahead := e.Ref(), l.cursor == nil || e.At.Compare(l.cursor.At) > 0
+	if n, ok := l.notes[ref]; ok && l.history != nil {
+		return n.toDelivery(ref), nil
+	}
+	if i := l.history.findSkip(e.At); i >= 0 && matchAny(l.cursor.Topics, e.Topic) {
+		s := l.history.Skips[i]
+		return &Delivery{Event: ref, State: Skipped, Since: s.Since, Reason: s.explain(id)}, nil
+	}
+	if !ahead && (l.history == nil || e.At.Compare(l.history.Forgotten) <= 0) {
+		return &Delivery{Event: ref, State: Unknown, Reason: "the event is settled, but older than the record of delivered and dropped events"}, nil
+	}
+	fate := &Delivery{Event: ref, State: Skipped, Reason: `the event was published before the webhook started ("start" is "now")`}
+	if l.history != nil {
+		l.history.current().Until = l.cursor.readingAt()
+		for _, s := range l.history.Selections {
+			if e.At.Compare(s.After) <= 0 || e.At.Compare(s.Until) > 0 {
+				continue
+			}
+			state, reason, err := s.classifyEvent(e, read)
+			if err != nil || state != Skipped {
+				return &Delivery{Event: ref, State: state, Reason: reason}, err
+			}
+			if reason != "" {
+				fate.Reason = reason
+			}
+		}
+	}
+	if l.cursor == nil || e.At.Compare(l.cursor.readingAt()) > 0 && matchAny(l.cursor.Topics, e.Topic) {
+		fate.State, fate.Reason = Pending, "the webhook has not reached the event yet"
+	} else if !matchAny(l.cursor.Topics, e.Topic) {
+		fate.Reason = "the event's topic is not in the webhook's topics"
+	}
+	return fate, nil
 }
 
 // mustMarshal returns the JSON encoding of v. It panics on an error, which the ledger's types can't cause.

@@ -2,10 +2,8 @@ package webhook
 
 import (
 	"context"
-	"errors"
 	"slices"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -59,39 +57,6 @@ func (s *selection) liftExclusions(until *events.Position) {
 		s.Exclusions = nil
 	} else {
 		s.Exclusions = clipExclusions(s.Exclusions, *until)
-	}
-}
-
-// adoptEdit is lane.adoptSpec for a run that continues from the cursor last. It adds an exclusion if that is lazy.
-func (lp *loop) adoptEdit(last *cursor, added events.Position) error {
-	l := lp.lane
-	old, after := *l.history.current(), l.position
-	l.adoptSpec(added)
-	if !last.Lazy || slices.Equal(old.Types, l.spec.EventTypes) && old.Filter == l.spec.Filter.String() {
-		return nil
-	}
-	until, err := lp.findFirstEdit(lp.claim.Held, last.Spec)
-	s := l.history.current()
-	s.Exclusions = append(s.Exclusions, exclusion{selection: selection{After: after, Until: until, Topics: old.Topics, Types: old.Types, Filter: old.Filter}})
-	return err
-}
-
-// findFirstEdit returns the position of the first valid spec after the revision last. If etcd has compacted that
-// version, it returns the position of the oldest one that is left.
-func (sc *scope) findFirstEdit(ctx context.Context, last int64) (events.Position, error) {
-	first := events.Position{Rev: sc.claim.SpecRev}
-	for rev := first.Rev; ; {
-		before, err := sc.runState.ReadSpecAt(ctx, rev-1)
-		switch {
-		case errors.Is(err, lease.ErrForgotten):
-			return first, nil
-		case err != nil || before.Deleted || before.Rev <= last:
-			return first, err
-		}
-		rev = before.Rev
-		if _, err := parseSpec(before.Value); err == nil || cluster.IsOverlooked(err) {
-			first.Rev = rev
-		}
 	}
 }
 

@@ -1,15 +1,11 @@
 package webhook
 
 import (
-	"context"
-	"encoding/json"
-	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/state"
 )
 
 // selection is the rule by which a webhook selected events from one range of the log. A new selection starts when the
@@ -55,11 +51,6 @@ func matchAny(globs []string, name string) bool {
 	return slices.ContainsFunc(globs, func(g string) bool { return events.Match(g, name) })
 }
 
-// newSelection returns the spec's rule for the log after a position.
-func (s *spec) newSelection(after events.Position) selection {
-	return selection{After: after, Topics: s.Topics, Types: s.EventTypes, Filter: s.Filter.String()}
-}
-
 // findMask returns the mask that excludes an event, or nil.
 func (s *selection) findMask(topic string, at events.Position) *mask {
 	for i, m := range s.Masks {
@@ -70,35 +61,32 @@ func (s *selection) findMask(topic string, at events.Position) *mask {
 	return nil
 }
 
+// classifyEvent applies s to an event in its range of the log, as the holder did, and returns the resulting state.
+func (s *selection) classifyEvent(listed events.Listed, read func() (events.Event, error)) (_ State, reason string, _ error) {
+	switch m := s.findMask(listed.Topic, listed.At); {
+	case !matchAny(s.Topics, listed.Topic) || m != nil && m.Others:
+		return Skipped, "the event was published before its topic was added", nil
+	case m != nil:
+		return Skipped, "", nil // an earlier selection has decided
+	case readsClock(s.Filter):
+		return Unknown, "the event was delivered or filtered out; the filter depends on the time", nil
+	}
+	rule := spec{EventTypes: s.Types}
+	e, err := read()
+	if err == nil {
+		err = rule.Filter.UnmarshalText([]byte(s.Filter))
+	}
+	if err != nil {
+		return "", "", fmt.Errorf("find event %s: %w", eventName(listed.Ref()), err)
+	}
+	if wanted, _ := rule.selects(&e); !wanted || s.wasSkipped(&e) { // if the filter fails, the event is a dead letter or has a note
+		return Skipped, "excluded by event_types or filter", nil
+	}
+	return Delivered, "", nil
+}
+
 // current returns the selection in use.
 func (h *history) current() *selection { return &h.Selections[len(h.Selections)-1] }
-
-// furthestPosition returns the furthest position that the lane has reached for any of its topics. It is after
-// l.position while the lane catches up on an added topic.
-func (l *lane) furthestPosition() events.Position {
-	furthest := l.position
-	for _, m := range l.history.current().Masks {
-		if !m.Others && m.Until.Compare(furthest) > 0 {
-			furthest = m.Until
-		}
-	}
-	return furthest
-}
-
-// startSelection ends the current selection, and continues after a position with the spec's rule.
-func (l *lane) startSelection(after events.Position, masks []mask) {
-	h := &l.history
-	h.current().Until = l.position
-	exclusions := clipExclusions(h.current().Exclusions, l.position)
-	if len(h.Selections) == maxSelections {
-		h.forget(h.Selections[0].Until)
-		h.Selections = h.Selections[1:]
-	}
-	h.Selections = append(h.Selections, l.spec.newSelection(after))
-	h.current().Masks = masks[max(0, len(masks)-maxMasks):]
-	h.current().Exclusions = exclusions[max(0, len(exclusions)-maxMasks):]
-	l.position, l.cursorDirty, l.historyChanged = after, true, true
-}
 
 // forget marks the history as incomplete up to a position.
 func (h *history) forget(until events.Position) {
@@ -107,135 +95,117 @@ func (h *history) forget(until events.Position) {
 	}
 }
 
-// adoptSpec starts a new selection if the spec selects other events than the current selection. A topic that the spec
-// has added follows the start field: it starts with its oldest event, or after the position added.
-func (l *lane) adoptSpec(added events.Position) {
-	old := l.history.current()
-	if slices.Equal(old.Topics, l.spec.Topics) && slices.Equal(old.Types, l.spec.EventTypes) && old.Filter == l.spec.Filter.String() {
-		return
-	}
-	// A mask that the lane has passed still matters if it names a removed topic, which may be added again.
-	masks := slices.DeleteFunc(slices.Clone(old.Masks), func(m mask) bool {
-		return m.Until.Compare(l.position) <= 0 && (m.Others || len(subtract(m.Topics, old.Topics)) == 0)
-	})
-	after, grown := l.position, len(subtract(l.spec.Topics, old.Topics)) > 0
-	switch {
-	case slices.Equal(old.Topics, l.spec.Topics):
-	case l.spec.Start == startOldest:
-		masks = append(masks, mask{Until: l.position, Topics: old.Topics})
-		if grown {
-			after, l.replay = events.Position{}, nil
+// findReplayEnd returns the position up to which the current topics were consumed before the current selection.
+func (h *history) findReplayEnd() (end events.Position) {
+	for _, s := range h.Selections[:len(h.Selections)-1] {
+		if len(subtract(h.current().Topics, s.Topics)) == 0 {
+			end = laterPosition(end, s.Until)
 		}
-	case grown:
-		masks = append(masks, mask{Until: added, Topics: old.Topics, Others: true})
 	}
-	l.startSelection(after, masks)
+	return end
 }
 
-// subtract returns the topics that are not among others.
-func subtract(topics, others []string) []string {
-	return slices.DeleteFunc(slices.Clone(topics), func(t string) bool { return slices.Contains(others, t) })
+// excludesEvent reports whether an event after the cursor can't be lost, because the current selection masks it or an
+// earlier one has consumed it. h may be nil.
+func (h *history) excludesEvent(topic string, at events.Position) bool {
+	if h == nil {
+		return false
+	}
+	return h.current().findMask(topic, at) != nil || slices.ContainsFunc(h.Selections[:len(h.Selections)-1], func(s selection) bool {
+		return at.Compare(s.After) > 0 && at.Compare(s.Until) <= 0 && matchAny(s.Topics, topic) && s.findMask(topic, at) == nil
+	})
 }
 
-// replayMasks returns the masks for a replay of the range (after, until]. All other events consumed so far stay
-// excluded. A nil until is the end of the log.
-func (l *lane) replayMasks(after events.Position, until *events.Position) (masks []mask) {
-	taken := mask{Until: l.position, Topics: l.spec.Topics}
-	if len(taken.Topics) == 0 {
-		taken.Topics = []string{"*"}
+// maxSkips limits the skips in a history. The oldest are dropped.
+const maxSkips = 16
+
+func (h *history) setSkips(skips []skip) { h.Skips = skips[max(0, len(skips)-maxSkips):] }
+
+// findSkip returns the index of the skip that contains a position, or -1. h may be nil.
+func (h *history) findSkip(at events.Position) int {
+	if h == nil {
+		return -1
 	}
-	for _, m := range append(slices.Clone(l.history.current().Masks), taken) {
-		before, later := m, m
-		if after.Compare(m.Until) < 0 {
+	return slices.IndexFunc(h.Skips, func(s skip) bool { return s.contains(at) })
+}
+
+// removeSkips takes the range (after, until] out of the skips. A nil until is the end of the log.
+func (h *history) removeSkips(after events.Position, until *events.Position) {
+	var rest []skip
+	for _, s := range h.Skips {
+		before, later := s, s
+		if after.Compare(s.Until) < 0 {
 			before.Until = after
 		}
-		if before.Until.Compare(l.position) > 0 {
-			masks = append(masks, before)
+		if before.After.Compare(before.Until) < 0 {
+			rest = append(rest, before)
 		}
-		if until == nil || until.Compare(m.Until) >= 0 {
+		if until == nil || until.Compare(s.Until) >= 0 {
 			continue
 		}
-		if until.Compare(m.After) > 0 {
+		if until.Compare(s.After) > 0 {
 			later.After = *until
 		}
-		masks = append(masks, later)
+		rest = append(rest, later)
 	}
-	return masks
+	h.setSkips(rest)
 }
 
-// findTopicsAdded returns the position at which the spec gained the topics that old lacks. The spec may have been put
-// several times since the revision last, for example while the webhook was paused. If etcd has compacted those
-// versions, the result is the earliest possible position, which loses no event.
-func (sc *scope) findTopicsAdded(ctx context.Context, old []string, last int64) (events.Position, error) {
-	added, rev := subtract(sc.spec.Topics, old), sc.claim.SpecRev
-	for len(added) > 0 && sc.spec.Start == startNow {
-		before, err := sc.runState.ReadSpecAt(ctx, rev-1)
-		switch {
-		case errors.Is(err, lease.ErrForgotten):
-			return events.Position{Rev: last}, nil
-		case err != nil:
-			return events.Position{}, err
-		}
-		var earlier struct {
-			Topics []string `json:"topics"`
-		}
-		invalid := json.Unmarshal(before.Value, &earlier) != nil
-		if before.Rev <= last || !invalid && len(subtract(added, earlier.Topics)) == len(added) {
-			break
-		}
-		rev = before.Rev
-	}
-	return events.Position{Rev: rev}, nil
-}
-
-// note records the fate of a settled event that differs from what the selections imply: the event was dropped, or an
-// operator replayed it by name.
-type note struct {
-	State  State     `json:"state"` // Dropped, Delivered or, with Gone, Unknown; an entry of the event takes precedence
+// SkippedRange describes events that a webhook has not sent, because it was removed and put again.
+type SkippedRange struct {
+	After  string    `json:"after"`            // the position before the first event
+	Until  string    `json:"until"`            // the position up to which events were skipped
+	Events int       `json:"events,omitempty"` // how many are still in the log, before filtering; 0 for a stream
 	Since  time.Time `json:"since"`
-	Reason string    `json:"reason,omitempty"`
-	Epoch  int64     `json:"epoch,string,omitempty"` // like entry.Epoch
-	Gone   bool      `json:"gone,omitempty"`         // the source no longer has the event
+	Reason string    `json:"reason"`
+	Replay string    `json:"replay"` // the command that sends them
 }
 
-// maxNotes limits the notes of a webhook. Beyond it, the oldest part of the history is forgotten.
-const maxNotes = 10_000
-
-// notes is the in-memory index of the ledger's notes.
-type notes struct {
-	byRef map[string]note // without Reason, to save memory
-	refs  []string        // in log order
+// listSkips returns the skips of the webhook id, without their numbers of events. h may be nil.
+func (h *history) listSkips(id string) (ranges []SkippedRange) {
+	if h == nil {
+		return nil
+	}
+	for _, s := range h.Skips {
+		ranges = append(ranges, SkippedRange{After: s.After.String(), Until: s.Until.String(), Since: s.Since, Reason: s.Reason, Replay: s.formatReplay(id)})
+	}
+	return ranges
 }
 
-// writeNote queues the write of a note for the event ref. Beyond maxNotes it deletes the oldest note, and marks the
-// history up to that event as incomplete.
-func (l *lane) writeNote(ref string, n note) {
-	l.changes[ref] = append(l.changes[ref], state.Change{Name: notesDir + ref, Value: mustMarshal(n)})
-	if i, found := slices.BinarySearch(l.notes.refs, ref); !found {
-		l.notes.refs = slices.Insert(l.notes.refs, i, ref)
+// hasOnlyRule reports whether the event ref was read under the event_types and filter of s, and under no others.
+func (h *history) hasOnlyRule(s *spec, ref string) (wasRead bool) {
+	_, _, at, _ := events.ParseRef(ref)
+	for i, sel := range h.Selections {
+		if at.Compare(sel.After) <= 0 || i < len(h.Selections)-1 && at.Compare(sel.Until) > 0 {
+			continue
+		}
+		if sel.Filter != s.Filter.String() || !slices.Equal(sel.Types, s.EventTypes) {
+			return false
+		}
+		wasRead = true
 	}
-	n.Reason = ""
-	l.notes.byRef[ref] = n
-	if len(l.notes.refs) > maxNotes {
-		_, _, at, _ := events.ParseRef(l.notes.refs[0])
-		l.deleteNote(l.notes.refs[0])
-		l.history.forget(at)
-		l.historyChanged, l.cursorDirty = true, true
-	}
+	return wasRead
 }
 
-// deleteNote deletes the note of an event, if it has one.
-func (l *lane) deleteNote(ref string) {
-	if i, found := slices.BinarySearch(l.notes.refs, ref); found {
-		l.notes.refs = slices.Delete(l.notes.refs, i, i+1)
-		delete(l.notes.byRef, ref)
-		l.queueDelete(ref, notesDir)
-	}
+// skip is a range (After, Until] of the log that a webhook has passed over when it was removed and put again, and that
+// no operator has replayed.
+type skip struct {
+	After  events.Position `json:"after"`
+	Until  events.Position `json:"until"`
+	Since  time.Time       `json:"since"` // when it was passed over
+	Reason string          `json:"reason"`
 }
 
-// expireNotes deletes the oldest notes while their events have left the log.
-func (l *lane) expireNotes(gone func(ref string) bool) {
-	for len(l.notes.refs) > 0 && len(l.changes) < maxChanges && gone(l.notes.refs[0]) {
-		l.deleteNote(l.notes.refs[0])
-	}
+func (s skip) contains(at events.Position) bool {
+	return at.Compare(s.After) > 0 && at.Compare(s.Until) <= 0
+}
+
+// formatReplay returns the command that makes the webhook id send the events of s.
+func (s skip) formatReplay(id string) string {
+	return fmt.Sprintf("drm replay %s/%s --since %s --until %s", Kind, id, s.After, s.Until)
+}
+
+// explain returns the reason of s and its remedy, for the webhook id.
+func (s skip) explain(id string) string {
+	return s.Reason + "; to send the skipped events, run: " + s.formatReplay(id)
 }

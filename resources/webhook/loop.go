@@ -3,44 +3,17 @@ package webhook
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"log/slog"
-	"sync"
+	"slices"
 	"time"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/feed/rates"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/state"
 )
-
-// scope holds what all components of one run share. Its fields don't change after the run has started, so any goroutine
-// may use them.
-type scope struct {
-	*Runner
-	ctx      context.Context // new work may start until it ends
-	claim    cluster.Claim   // started work may continue until claim.Held ends
-	spec     *spec
-	source   source
-	runState *state.Page
-	sender   *sender
-	tokens   *tokens.Cache
-	group    sync.WaitGroup // the run's goroutines, except the loop
-
-	copied    chan string   // the refs of a stream's dead letters whose copies were accepted
-	abandoned chan struct{} // closed when the loop no longer receives results
-}
-
-// runLogger returns a logger with the attributes that identify the run.
-func (sc *scope) runLogger() *slog.Logger {
-	return sc.logger.With("kind", Kind, "resource", sc.claim.Key.ID, "epoch", sc.claim.Epoch, "url", resources.RedactURL(sc.spec.URL))
-}
 
 // loop is the event loop of one run of a webhook. Its goroutine owns the lane and the other components. They do their
 // I/O on other goroutines, and return the results on channels. Each channel can buffer all outstanding results, so that
@@ -276,20 +249,6 @@ func (lp *loop) send(d *delivery, gate *intentGate) {
 	})
 }
 
-// makeAttempt sends e, the event of d, through gate if there is one. It runs on the request's goroutine.
-func (sc *scope) makeAttempt(d *delivery, e events.Event, gate *intentGate) (outcome, error) {
-	attempt := func(beforeWrite writeHook) outcome {
-		return sc.sender.attempt(sc.claim.Held, e, d.attempt, sc.claim.Epoch, beforeWrite)
-	}
-	switch {
-	case d.loginErr != nil:
-		return outcome{verdict: notSent, err: d.loginErr}, nil
-	case gate == nil:
-		return attempt(nil), nil
-	}
-	return gate.runAttempt(attempt)
-}
-
 // probe queries the receiver, on another goroutine, whether it has the event of d.
 func (lp *loop) probe(d *delivery) {
 	lp.startRequest(func() {
@@ -366,44 +325,38 @@ func (lp *loop) batchResults() {
 	}
 }
 
-// handleAsks carries out new operator requests.
-func (lp *loop) handleAsks() {
-	now := time.Now()
-	for _, a := range lp.runState.Pending() {
-		if a.Rev <= lp.lastAskRev {
-			continue // already handled; the answer is pending or was just written
-		}
-		lp.lastAskRev = a.Rev
-		if t := (testAsk{}); json.Unmarshal(a.Value, &t) == nil && t.Do == actionTest {
-			lp.startTest(a, t)
-			continue
-		}
-		if r := (lossReport{}); a.Name == TrimmedName && json.Unmarshal(a.Value, &r) == nil && r.Trimmed != nil {
-			lp.lane.losses.adoptTrimmed(parseTrimmed(r.Trimmed, a.Rev))
-			lp.status.lossCheckAt = earlier(lp.status.lossCheckAt, now.Add(deletionDelay))
-			lp.writer.addAnswer(a)
-			continue
-		}
-		if !lp.startLookup(a) {
-			lp.answerAsk(a, lookup{}, now)
-		}
-	}
-}
-
-// answerAsk passes an operator request to the lane, and logs a failure. It is answered once its result is stored.
-func (lp *loop) answerAsk(a state.Ask, found lookup, now time.Time) {
-	if err := lp.lane.handleAsk(a, found, now); err != nil {
-		lp.runLogger().Warn("an operator request failed", "ask", string(a.Value), "err", err)
-	}
-	lp.writer.addAnswer(a)
-}
-
 // reportUnrecorded passes the outcomes that are not in the ledger on to the next holder. All requests must have ended.
 func (lp *loop) reportUnrecorded() {
 	for len(lp.results) > 0 {
 		lp.writer.addResult(<-lp.results)
 	}
 	lp.writer.reportToNextHolder()
+}
+
+// handleGone handles an attempt whose event is gone, and counts a gap unless trim has done so.
+func (lp *loop) handleGone(d *delivery, now time.Time) {
+	before := lp.lane.sumLosses().Unsettled
+	lp.lane.abandonGone(d, now)
+	if lp.lane.sumLosses().Unsettled > before {
+		lp.meter.Gap()
+	}
+	lp.status.lossCheckAt = now
+}
+
+// reviewDoubts attends to the events in doubt. Its first call withholds those that the spec no longer selects, because
+// no attempt would, and they might block their ordering keys. The others get a notice. It returns when to call it
+// again, or zero for never.
+func (lp *loop) reviewDoubts(now time.Time) time.Time {
+	r := &lp.status.doubts
+	if !r.hasStarted {
+		unknown := slices.DeleteFunc(lp.lane.listCandidates(Ask{All: InDoubt}), lp.spec.hasSelected)
+		r.hasStarted, r.isLookingUp = true, lp.lookUpInBackground(nil, unknown)
+	}
+	if r.isLookingUp {
+		return time.Time{}
+	}
+	lp.status.notifyBlocked()
+	return lp.status.notifyDoubts(now)
 }
 
 // earlier returns the earlier of two times. A zero time means never.

@@ -2,18 +2,15 @@ package webhook
 
 import (
 	"cmp"
-	"container/heap"
-	"context"
 	"encoding/json"
-	"errors"
-	"maps"
+	"fmt"
 	"slices"
-	"sync"
+	"strconv"
 	"time"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -25,43 +22,6 @@ const (
 	// lookupWorkers is the number of events that one lookup reads at a time.
 	lookupWorkers = 8
 )
-
-// lookup is the result of spec.lookUp.
-type lookup struct {
-	gone      []string         // refs
-	withheld  map[string]error // by ref
-	unchecked int              // events that may have to be withheld, and could not be read
-}
-
-// lookUp finds the candidates that are gone or must be withheld. It reads them with get, for up to lookupTimeout.
-func (s *spec) lookUp(ctx context.Context, get func(context.Context, string) (events.Event, error), all []candidate) lookup {
-	ctx, cancel := limit.WithTimeout(ctx, lookupTimeout, nil).FixDeadline()
-	defer cancel()
-	errs := make([]error, len(all))
-	var workers sync.WaitGroup
-	for first := range min(lookupWorkers, len(all)) {
-		workers.Go(func() {
-			for i := first; i < len(all); i += lookupWorkers {
-				if errs[i] = cmp.Or(s.checkOrigin(all[i]), ctx.Err()); errs[i] == nil {
-					_, errs[i] = s.readSelected(ctx, get, all[i])
-				}
-			}
-		})
-	}
-	workers.Wait()
-	found := lookup{withheld: map[string]error{}}
-	for i, err := range errs {
-		switch {
-		case errors.Is(err, errWithheld):
-			found.withheld[all[i].ref] = err
-		case errors.Is(err, events.ErrGone):
-			found.gone = append(found.gone, all[i].ref)
-		case err != nil && !s.hasSelected(all[i]):
-			found.unchecked++
-		}
-	}
-	return found
-}
 
 // checkedReplay is an operator request, with the lookup of its events.
 type checkedReplay struct {
@@ -112,88 +72,82 @@ func (lp *loop) finishLookup(r checkedReplay) {
 	lp.answerAsk(*r.ask, r.lookup, now)
 }
 
-// withholdAll records why events are withheld; causes is keyed by ref. An event that is active, or behind another with
-// its ordering key, is left to its own attempt. An event without an entry keeps its fate.
-func (l *lane) withholdAll(causes map[string]error, now time.Time) {
-	for _, b := range slices.Clone(l.deadLetters) {
-		if cause := causes[b.ref]; cause != nil && b.match != matchNone && b.match != matchInherited {
-			l.putWithheld(&delivery{ref: b.ref, firstAttemptAt: l.deleteDeadLetter(b.ref)}, cause, now)
+// handleAsks carries out new operator requests.
+func (lp *loop) handleAsks() {
+	now := time.Now()
+	for _, a := range lp.runState.Pending() {
+		if a.Rev <= lp.lastAskRev {
+			continue // already handled; the answer is pending or was just written
 		}
-	}
-	for _, ref := range slices.Sorted(maps.Keys(causes)) {
-		if d := l.unsettled[ref]; d != nil && l.active[ref] == nil && l.isFirstOfKey(d) {
-			if i := slices.Index(l.due, d); i >= 0 {
-				heap.Remove(&l.due, i)
-			}
-			l.withhold(d, causes[ref], now)
+		lp.lastAskRev = a.Rev
+		if t := (testAsk{}); json.Unmarshal(a.Value, &t) == nil && t.Do == actionTest {
+			lp.startTest(a, t)
+			continue
+		}
+		if r := (lossReport{}); a.Name == TrimmedName && json.Unmarshal(a.Value, &r) == nil && r.Trimmed != nil {
+			lp.lane.losses.adoptTrimmed(parseTrimmed(r.Trimmed, a.Rev))
+			lp.status.lossCheckAt = earlier(lp.status.lossCheckAt, now.Add(deletionDelay))
+			lp.writer.addAnswer(a)
+			continue
+		}
+		if !lp.startLookup(a) {
+			lp.answerAsk(a, lookup{}, now)
 		}
 	}
 }
 
-// listCandidates returns the events that a selects by state or by name.
-func (l *lane) listCandidates(a Ask) (all []candidate) {
-	switch {
-	case a.All == Dead:
-		for _, b := range l.deadLetters {
-			all = append(all, candidate{b.ref, b.match})
-		}
-	case a.All != "":
-		dir := a.All.dir()
-		for ref, d := range l.unsettled {
-			if d.dir == dir {
-				all = append(all, candidate{ref, d.match})
-			}
-		}
-	case a.Event != "":
-		all = []candidate{l.findCandidate(a.Event)}
+// answerAsk passes an operator request to the lane, and logs a failure. It is answered once its result is stored.
+func (lp *loop) answerAsk(a state.Ask, found lookup, now time.Time) {
+	if err := lp.lane.handleAsk(a, found, now); err != nil {
+		lp.runLogger().Warn("an operator request failed", "ask", string(a.Value), "err", err)
 	}
-	return all
+	lp.writer.addAnswer(a)
 }
 
-// findCandidate returns the event ref for a replay by name, which overrules matchInherited.
-func (l *lane) findCandidate(ref string) candidate {
-	if d := l.unsettled[ref]; d != nil {
-		return candidate{ref, d.match}
-	}
-	for _, b := range l.deadLetters {
-		if b.ref == ref && b.match != matchInherited {
-			return candidate{ref, b.match}
-		}
-	}
-	return candidate{ref: ref}
+// testEvents tracks the test events of a run.
+type testEvents struct {
+	results  chan finishedTest
+	finished int // selects the ledger entry for the next result
 }
 
-// excludeWithheld removes from the plan of a replay the events that the holder will withhold. It leaves that to the
-// holder for a stream, which an Operator can't read, and while the stored spec is invalid or not permitted.
-func (o *Operator) excludeWithheld(ctx context.Context, p *Plan, l ledger, c Choice) {
-	if p.Do != Replay || len(p.Events) == 0 {
-		return
+// finishedTest is the result of a test event, with the operator request that caused it.
+type finishedTest struct {
+	ask    state.Ask
+	result TestResult
+}
+
+// startTest sends a test event on another goroutine.
+func (lp *loop) startTest(ask state.Ask, t testAsk) {
+	e := events.Event{
+		Topic: "drm.test", ID: t.ID, Type: cmp.Or(t.Type, "drm.test"), Source: "drm/" + lp.claim.Key.String(), Time: time.Now().UTC(),
+		ContentType: resources.ContentJSON, Data: t.Data,
 	}
-	p.Unchecked = len(p.Events)
-	stored, err := o.store.Read(ctx, cluster.ResourcePath(cluster.Key{Kind: Kind, ID: p.id}))
-	if err != nil {
-		return
+	if e.Data == nil {
+		e.Data = []byte(`{"test":true}`)
 	}
-	s, err := parseSpec(stored[0].Value)
-	if err != nil && !cluster.IsOverlooked(err) {
-		return
-	}
-	l.inferMatches(s)
-	all := make([]candidate, len(p.Events))
-	for i, e := range p.Events {
-		all[i].ref = e.Event
-		if m := l.entries[e.State.dir()][e.Event].Match; m != matchInherited || c.All != "" {
-			all[i].match = m
+	timeout, denied := time.Duration(cmp.Or(t.Timeout, lp.spec.Timeout)), lp.admission.admitTest()
+	lp.group.Go(func() {
+		ctx, cancel := limit.WithTimeout(lp.ctx, timeout, fmt.Errorf("no answer within %s", timeout)).FixDeadline()
+		defer cancel()
+		o := outcome{err: denied}
+		if denied == nil {
+			o = lp.sender.attempt(ctx, e, 0, lp.claim.Epoch, nil)
 		}
-	}
-	get := func(ctx context.Context, ref string) (events.Event, error) {
-		topic, id, at, err := events.ParseRef(ref)
-		if err != nil || s.Source.jetstream != nil {
-			return events.Event{}, errors.ErrUnsupported
+		result := TestResult{ID: e.ID, Delivered: o.verdict == delivered, Took: o.duration.Round(time.Millisecond).String(), Status: o.status, Response: o.body}
+		if o.err != nil {
+			result.Error = o.err.Error()
 		}
-		return events.Read(ctx, o.store, events.Listed{Topic: topic, ID: id, At: at, Path: events.Root + at.Name})
-	}
-	found := s.lookUp(ctx, get, slices.DeleteFunc(all, s.hasSelected))
-	p.Events = slices.DeleteFunc(p.Events, func(e Delivery) bool { return found.withheld[e.Event] != nil })
-	p.Withheld, p.Unchecked = len(found.withheld), found.unchecked+len(found.gone) // get misses a key that differs from its ID
+		select {
+		case lp.tests.results <- finishedTest{ask, result}:
+		case <-lp.abandoned:
+		}
+	})
+}
+
+// finishTest queues the write of a test event's result, and then the answer to its operator request.
+func (lp *loop) finishTest(t finishedTest) {
+	name := testsDir + strconv.Itoa(lp.tests.finished%maxTestResults)
+	lp.tests.finished++
+	lp.lane.changes[name] = append(lp.lane.changes[name], state.Change{Name: name, Value: mustMarshal(t.result)})
+	lp.writer.addAnswer(t.ask)
 }

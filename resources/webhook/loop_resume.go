@@ -68,42 +68,6 @@ func (lp *loop) resume() error {
 	return err
 }
 
-// stamp identifies the spec under which c was written.
-func (c *cursor) stamp() control.Stamp { return control.Stamp{Account: c.Account, SpecRev: c.Spec} }
-
-// disown edits the ledger of another account before the lane is restored from it, and queues the same changes for the
-// store. All its events become inherited dead letters. Its attempts, reasons and ordering keys are deleted, because
-// they may quote that account's data or responses.
-func (l *lane) disown(found *ledger, now time.Time) {
-	dead := found.entries[deadDir]
-	for ref, e := range dead {
-		dead[ref] = entry{Attempt: e.Attempt, First: e.First, Since: e.Since, Reason: errInherited.Error(), Match: matchInherited}
-		l.changes[ref] = []state.Change{{Name: deadDir + ref, Value: mustMarshal(dead[ref])}}
-	}
-	for _, f := range found.orphanedIntents() {
-		if f.Unsent {
-			found.entries[waitingDir][f.Event] = entry{}
-			continue
-		}
-		found.entries[doubtDir][f.Event] = entry{Attempt: f.Attempt, First: f.First}
-		delete(found.entries[waitingDir], f.Event)
-		l.queueDelete(f.Event, waitingDir)
-	}
-	for _, dir := range []string{waitingDir, doubtDir} {
-		for ref, e := range found.entries[dir] {
-			d := &delivery{ref: ref, attempt: e.Attempt, firstAttemptAt: e.First}
-			l.trackUnsettled(d, dir, 0)
-			l.withhold(d, errInherited, now)
-		}
-		clear(found.entries[dir])
-	}
-	for slot := range found.attempts {
-		l.queueDelete(attemptsDir+slot, "")
-	}
-	c := found.cursor
-	found.attempts, c.Flight, c.Taken, c.Aside = nil, nil, nil, nil
-}
-
 // startAtSpec starts the log where the spec's "start" says.
 func (lp *loop) startAtSpec() (err error) {
 	var at events.Position
@@ -155,4 +119,18 @@ func (lp *loop) hasEvents(s skip, old []string) (found bool, err error) {
 		return nil
 	})
 	return found, err
+}
+
+// adoptEdit is lane.adoptSpec for a run that continues from the cursor last. It adds an exclusion if that is lazy.
+func (lp *loop) adoptEdit(last *cursor, added events.Position) error {
+	l := lp.lane
+	old, after := *l.history.current(), l.position
+	l.adoptSpec(added)
+	if !last.Lazy || slices.Equal(old.Types, l.spec.EventTypes) && old.Filter == l.spec.Filter.String() {
+		return nil
+	}
+	until, err := lp.findFirstEdit(lp.claim.Held, last.Spec)
+	s := l.history.current()
+	s.Exclusions = append(s.Exclusions, exclusion{selection: selection{After: after, Until: until, Topics: old.Topics, Types: old.Types, Filter: old.Filter}})
+	return err
 }

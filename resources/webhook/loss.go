@@ -2,9 +2,7 @@ package webhook
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -165,90 +163,14 @@ func (l *losses) adoptTrimmed(r trimmedRecord) {
 	}
 }
 
-// editLosses returns the holder's record for a change, which is written with the next cursor.
-func (l *lane) editLosses() *lossRecord {
-	l.losses.changed, l.cursorDirty = true, true
-	return &l.losses.own
+// topicGapError is a gap in the cluster's topics, with trim's record as of after the deletion.
+type topicGapError struct {
+	error
+	size    int
+	trimmed trimmedRecord
 }
 
-// forgetGaps discards the positions of the counted gaps, which mean nothing in another log.
-func (l *lane) forgetGaps() {
-	if l.losses.own.span != (span{}) {
-		own := l.editLosses()
-		own.span, l.losses.counted = span{}, events.Position{}
-	}
-}
+func (e *topicGapError) Unwrap() error { return e.error }
 
-// countGap stores the loss that the source has reported with err. It returns false if the events are counted already,
-// or were consumed before a replay. If that is true of only some of them, the number of the others is unknown.
-func (l *lane) countGap(err error, now time.Time) bool {
-	var gap span
-	if e, ok := errors.AsType[*events.GapError](err); ok {
-		gap = span{e.From, e.To}
-	}
-	n := 0
-	if counter := (interface{ CountLost() int })(nil); errors.As(err, &counter) {
-		n = counter.CountLost()
-	}
-	if e, ok := errors.AsType[*topicGapError](err); ok { // a stream reports each loss once, in ranges that may overlap
-		l.losses.adoptTrimmed(e.trimmed)
-		known := laterPosition(l.history.findReplayEnd(), l.losses.counted)
-		known = laterPosition(known, e.trimmed.Examined)
-		if gap.To.Compare(known) <= 0 {
-			return false
-		}
-		if gap.From.Compare(known) <= 0 {
-			n = 0
-		}
-	}
-	own := l.editLosses()
-	if n > 0 {
-		own.Events += n
-	} else {
-		own.Uncounted++
-	}
-	own.describeLoss(gap, err.Error(), now)
-	return true
-}
-
-// findReplayEnd returns the position up to which the current topics were consumed before the current selection.
-func (h *history) findReplayEnd() (end events.Position) {
-	for _, s := range h.Selections[:len(h.Selections)-1] {
-		if len(subtract(h.current().Topics, s.Topics)) == 0 {
-			end = laterPosition(end, s.Until)
-		}
-	}
-	return end
-}
-
-// excludesEvent reports whether an event after the cursor can't be lost, because the current selection masks it or an
-// earlier one has consumed it. h may be nil.
-func (h *history) excludesEvent(topic string, at events.Position) bool {
-	if h == nil {
-		return false
-	}
-	return h.current().findMask(topic, at) != nil || slices.ContainsFunc(h.Selections[:len(h.Selections)-1], func(s selection) bool {
-		return at.Compare(s.After) > 0 && at.Compare(s.Until) <= 0 && matchAny(s.Topics, topic) && s.findMask(topic, at) == nil
-	})
-}
-
-// isCountedAsLost reports whether trim has counted and deleted the queued event of d.
-func (l *lane) isCountedAsLost(d *delivery) bool {
-	trimmed := &l.losses.trimmed
-	if trimmed.Events == 0 {
-		return false
-	}
-	topic, _, at, _ := events.ParseRef(d.ref)
-	return trimmed.contains(at) && l.isGone(d.ref) && !l.history.excludesEvent(topic, at)
-}
-
-// sumLosses returns the webhook's losses, without the queued events that an enabled webhook will still send.
-func (l *lane) sumLosses() Losses {
-	own := l.losses.own
-	for _, d := range l.queue {
-		if l.disabled == nil && d.event != nil && l.isCountedAsLost(d) {
-			own.Sent++
-		}
-	}
-	return sumLosses(l.losses.trimmed, own)
-}
+// CountLost returns the number of events in the gap.
+func (e *topicGapError) CountLost() int { return e.size }

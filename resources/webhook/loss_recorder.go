@@ -120,12 +120,6 @@ func (s *subscriber) countIfUnread(e events.Listed, i int, read func() ([]*event
 	return nil
 }
 
-// excludesEvent reports whether event_types or filter certainly exclude e.
-func (s *spec) excludesEvent(e *events.Event) bool {
-	selected, err := s.selects(e)
-	return err == nil && !selected
-}
-
 // readEvents returns the listed events, with nil for each one that is gone.
 func readEvents(ctx context.Context, store *lease.Store, listed []events.Listed) ([]*events.Event, error) {
 	paths, found := make([]string, len(listed)), make([]*events.Event, len(listed))

@@ -3,18 +3,19 @@ package webhook
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/nearest"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -357,354 +358,96 @@ func (o *Operator) findSettledFate(ctx context.Context, id string, l ledger, top
 	return nil, noEventError(name, nil, "it is neither in the webhook's records nor in the log of "+strings.Join(topics, ", "))
 }
 
+// TestEvent is an event that is sent to one webhook without being published. Empty fields have defaults.
+type TestEvent struct {
+	Type string          `json:"type,omitempty"` // default: drm.test
+	Data json.RawMessage `json:"data,omitempty"` // default: {"test": true}
+}
+
+// TestResult is the receiver's response to a test event.
+type TestResult struct {
+	ID        string `json:"id"` // sent as webhook-id
+	Delivered bool   `json:"delivered"`
+	Took      string `json:"took"`
+	Status    int    `json:"status,omitempty"` // 0 if there was no response
+	Error     string `json:"error,omitempty"`
+	Response  string `json:"response,omitempty"` // at most log_response_bytes of the body
+}
+
+// testAsk is the operator request to send a test event.
+type testAsk struct {
+	Do Action `json:"do"`
+	TestEvent
+	ID      string           `json:"id"`
+	Timeout cluster.Duration `json:"timeout,omitempty"` // shortens the spec's timeout
+}
+
+// Test makes the holder send one test event, with the webhook's credentials, signature, transform and network rules.
+// The event bypasses filter, queue, limits and breaker, is sent even by a disabled webhook, and is never retried.
+// Errors are those of Carry; a failed request is returned as a result.
+func (o *Operator) Test(ctx context.Context, id string, e TestEvent) (TestResult, error) {
+	ask := testAsk{Do: actionTest, TestEvent: e, ID: "test_" + strings.ToLower(rand.Text())}
+	if _, err := o.loadLedger(ctx, id); err != nil {
+		return TestResult{}, err
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		left := time.Until(deadline)
+		ask.Timeout = cluster.Duration(max(left-answerMargin, left/2).Round(100 * time.Millisecond))
+	}
+	k := cluster.Key{Kind: Kind, ID: id}
+	if _, err := state.Request(ctx, o.store, k, ask); err != nil {
+		return TestResult{}, err
+	}
+	paths := make([]string, maxTestResults)
+	for i := range paths {
+		paths[i] = cluster.StatePath(k, testsDir+strconv.Itoa(i))
+	}
+	found, err := o.store.Read(ctx, paths...)
+	if err != nil {
+		return TestResult{}, fmt.Errorf("read the result of the test: %w", err)
+	}
+	for _, r := range found {
+		var result TestResult
+		if json.Unmarshal(r.Value, &result) == nil && result.ID == ask.ID {
+			return result, nil
+		}
+	}
+	return TestResult{}, fmt.Errorf("%w: it stored no test result; if it runs an older release, upgrade it", ErrRefused)
+}
+
+// maxListedTopics is the number of topics beyond which markGone lists the whole log instead of each topic.
+const maxListedTopics = 32
+
+// markGone sets Gone in the deliveries whose events have left the log. An event that is being sent may be in memory.
+func (o *Operator) markGone(ctx context.Context, l ledger, all []Delivery) error {
+	missing, topics := map[string]bool{}, []string{}
+	for _, d := range all {
+		if topic, _, _, err := events.ParseRef(d.Event); err == nil && d.State != Sending && l.cursor != nil && len(l.cursor.Topics) > 0 {
+			missing[d.Event], topics = true, append(topics, topic)
+		}
+	}
+	slices.Sort(topics)
+	if topics = slices.Compact(topics); len(topics) > maxListedTopics {
+		topics = []string{"*"}
+	}
+	err := events.List(ctx, o.store, topics, func(e events.Listed) error {
+		delete(missing, e.Ref())
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	for i := range all {
+		d := &all[i]
+		d.Gone = missing[d.Event] || l.notes[d.Event].Gone
+		if d.Gone && !strings.HasPrefix(d.Reason, reasonGone) {
+			d.Reason = reasonGone + "; " + d.Reason
+		}
+	}
+	return nil
+}
+
 // toDelivery returns the fate that n records for the event ref.
 func (n note) toDelivery(ref string) *Delivery {
 	return &Delivery{Event: ref, State: n.State, Since: n.Since, Reason: n.Reason}
-}
-
-// deriveFate returns the fate of an event that is in the log and has no entry in the ledger. Such an event was
-// delivered if a selection includes it and no note overrides that. read loads the event.
-func (l ledger) deriveFate(id string, e events.Listed, read func() (events.Event, error)) (*Delivery, error) {
-	ref, ahead := e.Ref(), l.cursor == nil || e.At.Compare(l.cursor.At) > 0
-	if n, ok := l.notes[ref]; ok && l.history != nil {
-		return n.toDelivery(ref), nil
-	}
-	if i := l.history.findSkip(e.At); i >= 0 && matchAny(l.cursor.Topics, e.Topic) {
-		s := l.history.Skips[i]
-		return &Delivery{Event: ref, State: Skipped, Since: s.Since, Reason: s.explain(id)}, nil
-	}
-	if !ahead && (l.history == nil || e.At.Compare(l.history.Forgotten) <= 0) {
-		return &Delivery{Event: ref, State: Unknown, Reason: "the event is settled, but older than the record of delivered and dropped events"}, nil
-	}
-	fate := &Delivery{Event: ref, State: Skipped, Reason: `the event was published before the webhook started ("start" is "now")`}
-	if l.history != nil {
-		l.history.current().Until = l.cursor.readingAt()
-		for _, s := range l.history.Selections {
-			if e.At.Compare(s.After) <= 0 || e.At.Compare(s.Until) > 0 {
-				continue
-			}
-			state, reason, err := s.classifyEvent(e, read)
-			if err != nil || state != Skipped {
-				return &Delivery{Event: ref, State: state, Reason: reason}, err
-			}
-			if reason != "" {
-				fate.Reason = reason
-			}
-		}
-	}
-	if l.cursor == nil || e.At.Compare(l.cursor.readingAt()) > 0 && matchAny(l.cursor.Topics, e.Topic) {
-		fate.State, fate.Reason = Pending, "the webhook has not reached the event yet"
-	} else if !matchAny(l.cursor.Topics, e.Topic) {
-		fate.Reason = "the event's topic is not in the webhook's topics"
-	}
-	return fate, nil
-}
-
-// classifyEvent applies s to an event in its range of the log, as the holder did, and returns the resulting state.
-func (s *selection) classifyEvent(listed events.Listed, read func() (events.Event, error)) (_ State, reason string, _ error) {
-	switch m := s.findMask(listed.Topic, listed.At); {
-	case !matchAny(s.Topics, listed.Topic) || m != nil && m.Others:
-		return Skipped, "the event was published before its topic was added", nil
-	case m != nil:
-		return Skipped, "", nil // an earlier selection has decided
-	case readsClock(s.Filter):
-		return Unknown, "the event was delivered or filtered out; the filter depends on the time", nil
-	}
-	rule := spec{EventTypes: s.Types}
-	e, err := read()
-	if err == nil {
-		err = rule.Filter.UnmarshalText([]byte(s.Filter))
-	}
-	if err != nil {
-		return "", "", fmt.Errorf("find event %s: %w", eventName(listed.Ref()), err)
-	}
-	if wanted, _ := rule.selects(&e); !wanted || s.wasSkipped(&e) { // if the filter fails, the event is a dead letter or has a note
-		return Skipped, "excluded by event_types or filter", nil
-	}
-	return Delivered, "", nil
-}
-
-// Choice selects the events to replay or drop, in exactly one of three ways: by name, by state, or, for a replay, by a
-// range of the log that starts after a position or at a time.
-type Choice struct {
-	Events []string // ids, topic/id, or refs
-	All    State
-	After  *events.Position
-	Since  time.Time
-	// Until or Before ends the range: with the event at a position, or before a time. Without them it extends to the
-	// end of the log. Without After and Since it starts with the oldest event.
-	Until  *events.Position
-	Before time.Time
-}
-
-// Plan describes a replay or a drop before Carry submits it to the webhook's holder.
-type Plan struct {
-	Do     Action     `json:"do"`
-	Events []Delivery `json:"events"` // the events to replay or drop; those already delivered have no State
-	// After and Until are set instead of Events for the replay of a range. Again is the number of events of the
-	// webhook's topics in that range, up to the cursor. For a stream, it is the difference of the sequence numbers.
-	After string `json:"after,omitempty"`
-	Until string `json:"until,omitempty"`
-	Again int    `json:"again,omitempty"`
-	// Disabled is set if the webhook is disabled: a replay sends nothing until it is enabled again.
-	Disabled *Disabled `json:"disabled,omitempty"`
-	// Gone is the number of selected events that a replay omits, because they have left the log.
-	Gone int `json:"gone,omitempty"`
-	// Withheld is the number of chosen events that a replay omits, because the webhook's spec doesn't select them.
-	Withheld int `json:"withheld,omitempty"`
-	// Unchecked is the number of events that could not be read in advance. Their attempts may still withhold them.
-	Unchecked int `json:"unchecked,omitempty"`
-
-	id   string
-	asks []Ask
-}
-
-// Plan resolves c to the events that the action would affect. It changes nothing. Errors are ErrWrong, ErrNoEvent and
-// those of Look.
-func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*Plan, error) {
-	if err := c.validate(do); err != nil {
-		return nil, err
-	}
-	l, d, err := o.loadDeliveries(ctx, id)
-	if err != nil {
-		return nil, err
-	}
-	p := &Plan{Do: do, Events: []Delivery{}, Disabled: d.Disabled, id: id}
-	switch {
-	case c.All != "":
-		p.asks = []Ask{{Do: do, All: c.All}}
-		for _, e := range d.Events {
-			if e.State == c.All {
-				p.Events = append(p.Events, e)
-			}
-		}
-	case len(c.Events) > 0:
-		if err := o.planNamed(ctx, p, d, c.Events); err != nil {
-			return p, err
-		}
-	case (c.After == nil || !c.Before.IsZero()) && len(d.Topics) == 0:
-		return nil, fmt.Errorf("%w: its events are not stored in etcd and can't be searched by time; give a position", ErrWrong)
-	default:
-		return p, o.planRange(ctx, p, d, c)
-	}
-	if err := p.excludeGone(c); err != nil {
-		return p, err
-	}
-	o.excludeWithheld(ctx, p, l, c)
-	return p, nil
-}
-
-// PlanAll returns a plan for each webhook that has events in the state all, by the webhook's id. It reads only the keys
-// of the ledgers, so the events have only a ref and a state, and include those that a replay will omit. The ledger of
-// a removed webhook has a plan too. The error may be ErrWrong.
-func (o *Operator) PlanAll(ctx context.Context, do Action, all State) (map[string]*Plan, error) {
-	if err := (Choice{All: all}).validate(do); err != nil {
-		return nil, err
-	}
-	plans, dir := map[string]*Plan{}, all.dir()
-	root := strings.TrimSuffix(cluster.StatePath(cluster.Key{Kind: Kind}, ""), "/")
-	err := o.store.List(ctx, lease.Range{Below: root, KeysOnly: true}, func(b cluster.Batch) error {
-		for _, r := range b.Records {
-			id, name, _ := strings.Cut(strings.TrimPrefix(r.Path, root), "/")
-			ref, ok := strings.CutPrefix(name, dir)
-			if !ok {
-				continue
-			}
-			if plans[id] == nil {
-				plans[id] = &Plan{Do: do, id: id, asks: []Ask{{Do: do, All: all}}}
-			}
-			plans[id].Events = append(plans[id].Events, Delivery{Event: ref, State: all})
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, fmt.Errorf("list the deliveries of all webhooks: %w", err)
-	}
-	return plans, nil
-}
-
-// planRange resolves the times in c to positions, and fills p with the replay of that range of the log.
-func (o *Operator) planRange(ctx context.Context, p *Plan, d Deliveries, c Choice) error {
-	for _, end := range []struct {
-		time time.Time
-		at   **events.Position
-	}{{c.Since, &c.After}, {c.Before, &c.Until}} {
-		if end.time.IsZero() {
-			continue
-		}
-		found, err := events.Since(ctx, o.store, d.Topics, end.time)
-		if err != nil {
-			return fmt.Errorf("%w: %w", ErrWrong, err)
-		}
-		*end.at = &found
-	}
-	if c.After == nil {
-		c.After = &events.Position{}
-	}
-	last := d.furthest
-	if c.Until != nil {
-		if !events.AllRead(ctx, o.store) {
-			return fmt.Errorf("%w: a node runs an older release, which would replay to the end of the log; upgrade it first, or name events", ErrWrong)
-		}
-		p.Until = c.Until.String()
-		if c.Until.Compare(last) < 0 {
-			last = *c.Until
-		}
-	}
-	p.After, p.asks = c.After.String(), []Ask{{Do: p.Do, After: c.After, Until: c.Until}}
-	if len(d.Topics) == 0 {
-		p.Again = int(max(0, last.Rev-c.After.Rev))
-		return nil
-	}
-	err := events.List(ctx, o.store, d.Topics, func(l events.Listed) error {
-		if l.At.Compare(*c.After) > 0 && l.At.Compare(last) <= 0 {
-			p.Again++
-		}
-		return nil
-	})
-	if c.Until != nil && p.Again == 0 && err == nil {
-		p.asks = nil
-	}
-	return err
-}
-
-// validate returns an ErrWrong error unless c selects events in exactly one way that the action supports.
-func (c Choice) validate(do Action) error {
-	modes := 0
-	for _, isSet := range []bool{len(c.Events) > 0, c.All != "", c.After != nil || !c.Since.IsZero() || c.Until != nil || !c.Before.IsZero()} {
-		if isSet {
-			modes++
-		}
-	}
-	switch {
-	case do != Replay && do != Drop:
-		return fmt.Errorf("%w: %q is neither replay nor drop", ErrWrong, do)
-	case modes != 1:
-		return fmt.Errorf("%w: give exactly one of: event names, a state, or a range of the log", ErrWrong)
-	case c.All != "" && c.All.dir() == "":
-		return fmt.Errorf("%w: the state is %q; it must be %s, %s or %s", ErrWrong, c.All, Waiting, InDoubt, Dead)
-	case c.After != nil && !c.Since.IsZero() || c.Until != nil && !c.Before.IsZero():
-		return fmt.Errorf("%w: a range of the log can have only one start and one end", ErrWrong)
-	case do == Drop && c.Events == nil && c.All == "":
-		return fmt.Errorf("%w: a range of the log can't be dropped, only events that are waiting, in doubt or dead", ErrWrong)
-	}
-	return nil
-}
-
-// planNamed adds the named events to p. It searches the ledger's entries first and then, for a replay, the log.
-func (o *Operator) planNamed(ctx context.Context, p *Plan, d Deliveries, names []string) error {
-	var missing []string
-	for _, name := range names {
-		found, err := findByName(name, d.Events, func(e Delivery) string { return e.Event })
-		switch {
-		case err != nil:
-			return err
-		case found != nil:
-			p.addEvent(*found)
-		default:
-			missing = append(missing, name)
-		}
-	}
-	if len(missing) == 0 {
-		return nil
-	}
-	candidates := make([]string, 0, len(d.Events))
-	for _, e := range d.Events {
-		candidates = append(candidates, eventName(e.Event))
-	}
-	if p.Do == Drop {
-		return noEventError(missing[0], candidates, "only events that are waiting, in doubt or dead can be dropped; see drm deliveries")
-	}
-	return o.planSettled(ctx, p, d, missing, candidates)
-}
-
-// planSettled adds named events that have no ledger entry to p, looking them up in the log. Events stored outside etcd
-// must be named by ref, and are looked up by the holder. known lists names to suggest.
-func (o *Operator) planSettled(ctx context.Context, p *Plan, d Deliveries, names, candidates []string) error {
-	if len(d.Topics) == 0 {
-		for _, name := range names {
-			if _, _, _, err := events.ParseRef(name); err != nil {
-				return noEventError(name, candidates, "the webhook has no record of it, and its source is outside etcd; name a delivered event by its ref, as drm deliveries -o json shows it")
-			}
-			p.addEvent(Delivery{Event: name})
-		}
-		return nil
-	}
-	logged := map[string][]events.Listed{}
-	err := events.List(ctx, o.store, d.Topics, func(l events.Listed) error {
-		for _, name := range names {
-			if nameMatches(name, l.Ref()) {
-				logged[name] = append(logged[name], l)
-			}
-		}
-		if len(candidates) < maxSuggestionCandidates {
-			candidates = append(candidates, eventName(l.Ref()))
-		}
-		return nil
-	})
-	for _, name := range names {
-		if err != nil {
-			return err
-		}
-		var found *events.Listed
-		if found, err = findByName(name, logged[name], events.Listed.Ref); err == nil && found == nil {
-			err = noEventError(name, candidates, "it is neither in the log nor in the webhook's records")
-		}
-		switch {
-		case err != nil:
-			return err
-		case found.At.Compare(d.position) > 0:
-			return fmt.Errorf("replay event %s: %w yet: the webhook has not reached it, and has consumed the log only up to %s", name, ErrNoEvent, d.Cursor)
-		}
-		p.addEvent(Delivery{Event: found.Ref()})
-	}
-	return nil
-}
-
-// maxSuggestionCandidates limits the names that are searched for a "did you mean" suggestion.
-const maxSuggestionCandidates = 10_000
-
-// noEventError returns an ErrNoEvent error for name, with a suggestion from candidates, which have the form topic/id.
-// It may modify candidates.
-func noEventError(name string, candidates []string, reason string) error {
-	hint := ""
-	if !strings.Contains(name, "/") {
-		for i := range candidates {
-			_, candidates[i], _ = strings.Cut(candidates[i], "/")
-		}
-	}
-	if suggestion := nearest.Name(name, candidates); suggestion != "" {
-		hint = "; did you mean " + suggestion + "?"
-	}
-	return fmt.Errorf("find event %s: %w: %s%s", name, ErrNoEvent, reason, hint)
-}
-
-// addEvent adds a request for e to the plan, unless it has one.
-func (p *Plan) addEvent(e Delivery) {
-	if slices.ContainsFunc(p.asks, func(a Ask) bool { return a.Event == e.Event }) {
-		return
-	}
-	p.Events = append(p.Events, e)
-	p.asks = append(p.asks, Ask{Do: p.Do, Event: e.Event})
-}
-
-// findByName returns the candidate whose ref matches name, or nil if there is none. It returns an error if
-// several match.
-func findByName[T any](name string, candidates []T, ref func(T) string) (found *T, err error) {
-	for i := range candidates {
-		switch r := ref(candidates[i]); {
-		case !nameMatches(name, r):
-		case found != nil:
-			return nil, fmt.Errorf("%w: %s is the name of %s and of %s; give topic/id or the ref", ErrWrong, name, eventName(ref(*found)), eventName(r))
-		default:
-			found = &candidates[i]
-		}
-	}
-	return found, nil
-}
-
-// nameMatches reports whether name is the id, the topic/id or the ref of the event ref.
-func nameMatches(name, ref string) bool {
-	topic, id, _, err := events.ParseRef(ref)
-	return name == ref || err == nil && (name == id || name == topic+"/"+id)
 }

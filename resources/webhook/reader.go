@@ -294,14 +294,3 @@ func (s sourceSpec) identity() string {
 	}
 	return s.jetstream.Name()
 }
-
-// openSource opens the source that the spec names.
-func (r *Runner) openSource(s *spec, c cluster.Claim) source {
-	if s.Source.jetstream == nil {
-		return &topicSource{Log: r.log, names: s.Topics, key: c.Key}
-	}
-	return natslog.Open(s.Source.jetstream, natslog.Options{
-		Conns: r.nats, Consumer: natslog.ConsumerFor(c.Key.Kind, c.Key.ID), Room: 4*maxUnsettled + 16*s.Concurrency, AckWait: r.ackWait,
-		Newest: func() bool { return c.MayWrite(events.Form) },
-	})
-}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/feed/checkpoint"
 	"github.com/drm-cluster/drm/resources/natslog"
 )
 
@@ -21,56 +20,6 @@ type streamReading struct {
 	surveyAt   time.Time       // when to survey the stream if the lane wants no events
 	fullErr    error           // set while dead letters keep the consumer at max_ack_pending
 	isStopping bool            // the last survey has started
-}
-
-// checkpoints holds a lane's checkpoint of its stream, as it is now and as it was last written.
-type checkpoints struct {
-	current, stored checkpoint.Stream
-	deferredAcks    []string // see releaseAcks
-}
-
-// releaseAcks returns the refs that may be acknowledged now, and defers those after the stored position: excluded
-// events behind a queued one. A stream may delete what is acknowledged, which the next run would take for a loss.
-func (c *checkpoints) releaseAcks(refs []string) (released []string) {
-	lastRead := c.current.Consumed
-	if n := len(c.current.Read); n > 0 {
-		lastRead = c.current.Read[n-1]
-	}
-	isAhead := func(ref string) bool {
-		_, _, at, _ := events.ParseRef(ref)
-		return uint64(at.Rev) > c.stored.Consumed && uint64(at.Rev) <= lastRead
-	}
-	for len(c.deferredAcks) > 0 && !isAhead(c.deferredAcks[0]) {
-		released, c.deferredAcks = append(released, c.deferredAcks[0]), c.deferredAcks[1:]
-	}
-	for _, ref := range refs {
-		if isAhead(ref) {
-			c.deferredAcks = append(c.deferredAcks, ref)
-		} else {
-			released = append(released, ref)
-		}
-	}
-	return released
-}
-
-// prepareWrite returns the checkpoint to store in a cursor at the given position.
-func (c *checkpoints) prepareWrite(at events.Position) checkpoint.Stream {
-	c.current.Consume(uint64(at.Rev))
-	c.stored = c.current.ForgetRead()
-	return c.stored
-}
-
-// restartLog continues where the stream has become another log, as cause says: at its start, or after the messages that
-// it has kept.
-func (l *lane) restartLog(cause error) {
-	var after events.Position
-	if rewind, ok := errors.AsType[*checkpoint.RewindError](cause); ok && rewind.Kept > 0 {
-		if after = l.position; uint64(after.Rev) > rewind.Kept {
-			after = events.Position{Rev: int64(rewind.Kept), Name: checkpoint.AfterAllNames}
-		}
-	}
-	l.startLog(after)
-	l.queue, l.needsSeek = nil, true
 }
 
 // pollStream reads up to count events, or only surveys the stream if count is 0. It runs on the read's goroutine.

@@ -31,11 +31,6 @@ const (
 	reviewsPerSlack = 5
 )
 
-// hasLazyCursor reports whether the spec skips events of topics, and would skip the same ones if it read them again.
-func (s *spec) hasLazyCursor() bool {
-	return s.Source.jetstream == nil && (len(s.EventTypes) > 0 || !s.Filter.Empty()) && !readsClock(s.Filter.String())
-}
-
 // lag describes the events that one run has skipped, and of which its lane doesn't know yet.
 type lag struct {
 	through       events.Position // of the last one

@@ -194,6 +194,23 @@ func (s *sender) excerptBody(body []byte, signatures *secrets.Set) string {
 	return strings.ToValidUTF8(strings.TrimSuffix(signatures.Hide(s.secrets.Hide(string(body)+cut)), cut), "\uFFFD")
 }
 
+// logIn gets an access token within the spec's timeout. Its error is that of an attempt that was not sent.
+func (s *sender) logIn(ctx context.Context) error {
+	ctx, cancel := s.withTimeout(ctx)
+	defer cancel()
+	if _, _, err := s.poster.Authorize(ctx); err != nil {
+		return truncateError(s.secrets.HideError(&post.Error{URL: s.spec.Secrets.RedactURL(s.spec.URL), Err: err}))
+	}
+	return nil
+}
+
+// setOriginHeader sets WebHook-Request-Origin if the spec uses validation and does not set that header itself.
+func (s *sender) setOriginHeader(h http.Header) {
+	if s.spec.Validate != validateNone && !s.spec.Target.Headers.Has(headerOrigin) {
+		h.Set(headerOrigin, s.origin)
+	}
+}
+
 // newTraceparent returns a W3C Trace Context traceparent for one request. It is a new span in the trace of parent, or
 // in a new trace if parent is not valid.
 func newTraceparent(parent string) string {

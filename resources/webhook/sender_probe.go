@@ -1,11 +1,14 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/resources"
@@ -38,4 +41,38 @@ func (s *sender) probe(ctx context.Context, e events.Event, epoch int64) (probeR
 	}
 	return probeUnknown, fmt.Errorf("probe %s: %s answered %d %s, which is neither in probe.seen nor in probe.unseen",
 		e.ID, resources.RedactURL(strings.ReplaceAll(s.spec.Probe.URL, "{id}", e.ID)), response.Status, http.StatusText(response.Status))
+}
+
+// validate performs the validation handshake with an OPTIONS request. It returns the minimum interval between requests
+// that the receiver allows, or 0 if it sets none.
+func (s *sender) validate(ctx context.Context, epoch int64) (time.Duration, error) {
+	ctx, cancel := s.withTimeout(ctx)
+	defer cancel()
+	own, err := s.spec.Target.Headers.Read()
+	if err != nil {
+		return 0, fmt.Errorf("validate receiver: %w", err)
+	}
+	origin := cmp.Or(own.Get(headerOrigin), s.origin)
+	h, to := http.Header{}, s.spec.deliveries
+	s.setCommonHeaders(h, "", epoch)
+	if to.Headers = s.spec.listEventlessHeaders(); s.spec.urlVaries {
+		to.URL = nil // the outline of the URL is called, which has no values of an event
+	}
+	response, err := s.ask(ctx, http.MethodOptions, &to, exprEnv{}, h)
+	if err != nil {
+		return 0, fmt.Errorf("validate receiver: %w", err)
+	}
+	allowed := response.Header.Get(headerAllowedOrigin)
+	switch {
+	case response.Status/100 != 2:
+		return 0, fmt.Errorf("validate receiver: OPTIONS returned %d %s; a receiver without the validation handshake needs validate to be \"none\"",
+			response.Status, http.StatusText(response.Status))
+	case allowed != "*" && !strings.EqualFold(allowed, origin):
+		return 0, fmt.Errorf("validate receiver: the receiver does not allow the origin %s (header %s)", origin, headerAllowedOrigin)
+	}
+	rate, err := strconv.Atoi(response.Header.Get(headerAllowedRate))
+	if err != nil || rate < 1 {
+		return 0, nil
+	}
+	return time.Minute / time.Duration(rate), nil
 }

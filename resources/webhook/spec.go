@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"regexp"
 	"strings"
 	"time"
@@ -355,6 +356,16 @@ func (r *retrySpec) isRetryable(status int) bool {
 	return status == 401 || status == 403 || status < 200 || status > 599 || resources.HasStatus(r.OnStatus, status)
 }
 
+// delayAfter returns the delay after the given attempt, counted from 1: its step of the schedule, with jitter.
+func (r *retrySpec) delayAfter(attempt int) time.Duration {
+	if len(r.Schedule) == 0 {
+		return 0
+	}
+	step := time.Duration(r.Schedule[min(max(attempt, 1), len(r.Schedule))-1])
+	spread := time.Duration(r.Jitter * float64(step))
+	return resources.Jitter(step-spread, step+spread)
+}
+
 // checkNotices validates the destinations of notices and dead-letter copies. A webhook must not deliver its own
 // notices, because each failure to do so would produce more.
 func (s *spec) checkNotices() error {
@@ -372,4 +383,27 @@ func (s *spec) checkNotices() error {
 		errs = append(errs, s.checkCopyURL())
 	}
 	return errors.Join(errs...)
+}
+
+// copiesToReceiver reports whether dead_letter.url has the same origin as the webhook's receiver.
+func (s *spec) copiesToReceiver() bool {
+	own, err := url.Parse(s.URL)
+	to, copyErr := url.Parse(s.DeadLetter.URL)
+	return err == nil && copyErr == nil && post.SameOrigin(own, to)
+}
+
+// copyTarget returns the target for copies of dead letters. It has the webhook's headers and credentials only if
+// copiesToReceiver is true.
+func (s *spec) copyTarget() post.Target {
+	target := post.DefaultTarget()
+	if s.copiesToReceiver() {
+		target.Endpoint = s.Endpoint
+	}
+	target.URL, target.Signing = s.DeadLetter.URL, s.Signing
+	return target
+}
+
+// hasLazyCursor reports whether the spec skips events of topics, and would skip the same ones if it read them again.
+func (s *spec) hasLazyCursor() bool {
+	return s.Source.jetstream == nil && (len(s.EventTypes) > 0 || !s.Filter.Empty()) && !readsClock(s.Filter.String())
 }

@@ -99,3 +99,14 @@ func (s *spec) classifyStatus(status int) failureCause {
 	}
 	return causeEndpoint
 }
+
+// chooseDoubtPolicy returns the policy for events in doubt that follows from the fields delivery and in_doubt.
+func (s *spec) chooseDoubtPolicy() string {
+	switch {
+	case s.Delivery == modeAtLeast:
+		return doubtRetry
+	case s.Delivery == modeOnce && s.InDoubt == doubtRetry:
+		return doubtHold
+	}
+	return s.InDoubt
+}

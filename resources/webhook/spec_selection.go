@@ -1,16 +1,16 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"slices"
-	"time"
+	"sync"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 // The ledger outlives the spec under which it was written, and an operator can name any event. An event that is read
@@ -53,50 +53,10 @@ func (s *spec) hashRule() match {
 	return match(hex.EncodeToString(sum[:8]))
 }
 
-// inferMatches sets the match of entries that an older release has attempted under the filter of s, if that filter
-// reads the clock and so can't be asked again.
-func (l ledger) inferMatches(s *spec) {
-	if l.history == nil || !readsClock(s.Filter.String()) {
-		return
-	}
-	for _, entries := range l.entries {
-		for ref, e := range entries {
-			if e.Match == "" && e.Attempt > 0 && l.history.hasOnlyRule(s, ref) {
-				e.Match = s.hashRule()
-				entries[ref] = e
-			}
-		}
-	}
-}
-
-// hasOnlyRule reports whether the event ref was read under the event_types and filter of s, and under no others.
-func (h *history) hasOnlyRule(s *spec, ref string) (wasRead bool) {
-	_, _, at, _ := events.ParseRef(ref)
-	for i, sel := range h.Selections {
-		if at.Compare(sel.After) <= 0 || i < len(h.Selections)-1 && at.Compare(sel.Until) > 0 {
-			continue
-		}
-		if sel.Filter != s.Filter.String() || !slices.Equal(sel.Types, s.EventTypes) {
-			return false
-		}
-		wasRead = true
-	}
-	return wasRead
-}
-
 // candidate is an event that is not in memory, and may have to be withheld.
 type candidate struct {
 	ref   string
 	match match
-}
-
-// loadEvent returns the event of d for an attempt or a probe. An event that is still in memory was selected by this
-// run. The error may be errWithheld or events.ErrGone.
-func (sc *scope) loadEvent(d *delivery) (events.Event, error) {
-	if d.event != nil {
-		return *d.event, nil
-	}
-	return sc.spec.readSelected(sc.ctx, sc.source.Get, candidate{d.ref, d.match})
 }
 
 // subjectError is the error of a stream for a message that the spec's subjects or consumer exclude.
@@ -156,56 +116,50 @@ func (s *spec) hasSelected(c candidate) bool {
 	return s.checkOrigin(c) == nil && (rule == "" || rule == c.match)
 }
 
-// withhold makes d a dead letter because of an errWithheld error, and cancels its attempt or probe. The pacer doesn't
-// count a failure, because the receiver was not called. d must not be in the due heap.
-func (l *lane) withhold(d *delivery, cause error, now time.Time) {
-	if l.active[d.ref] != nil && !d.needsProbe() {
-		d.attempt--
-	}
-	delete(l.active, d.ref)
-	l.cursorDirty = true
-	l.deleteNote(d.ref) // a replay has noted the event as delivered
-	l.putWithheld(d, cause, now)
-	l.markSettled(d, resources.FateDead, now)
+// lookup is the result of spec.lookUp.
+type lookup struct {
+	gone      []string         // refs
+	withheld  map[string]error // by ref
+	unchecked int              // events that may have to be withheld, and could not be read
 }
 
-// putWithheld queues the write of the dead letter for a withheld event.
-func (l *lane) putWithheld(d *delivery, cause error, since time.Time) {
-	d.match, d.deadReason = matchNone, cause.Error()
-	if errors.Is(cause, errInherited) {
-		d.match = matchInherited
+// lookUp finds the candidates that are gone or must be withheld. It reads them with get, for up to lookupTimeout.
+func (s *spec) lookUp(ctx context.Context, get func(context.Context, string) (events.Event, error), all []candidate) lookup {
+	ctx, cancel := limit.WithTimeout(ctx, lookupTimeout, nil).FixDeadline()
+	defer cancel()
+	errs := make([]error, len(all))
+	var workers sync.WaitGroup
+	for first := range min(lookupWorkers, len(all)) {
+		workers.Go(func() {
+			for i := first; i < len(all); i += lookupWorkers {
+				if errs[i] = cmp.Or(s.checkOrigin(all[i]), ctx.Err()); errs[i] == nil {
+					_, errs[i] = s.readSelected(ctx, get, all[i])
+				}
+			}
+		})
 	}
-	if d.dir == doubtDir {
-		d.deadReason += "; it was in doubt, so an earlier attempt may have arrived"
+	workers.Wait()
+	found := lookup{withheld: map[string]error{}}
+	for i, err := range errs {
+		switch {
+		case errors.Is(err, errWithheld):
+			found.withheld[all[i].ref] = err
+		case errors.Is(err, events.ErrGone):
+			found.gone = append(found.gone, all[i].ref)
+		case err != nil && !s.hasSelected(all[i]):
+			found.unchecked++
+		}
 	}
-	l.putEntry(d, deadDir, entry{Since: since, Reason: d.deadReason})
+	return found
 }
 
-// deadLetterUnfiltered makes a dead letter of an event on which the filter or the ordering key can't be evaluated. Only
-// in the first case is the event withheld.
-func (l *lane) deadLetterUnfiltered(e events.Event, cause error, now time.Time) {
-	d := &delivery{ref: e.Ref(), match: l.rule, deadReason: cause.Error()}
-	if l.unsettled[d.ref] != nil || l.active[d.ref] != nil { // the log is read again
-		l.advancePast(e, now)
-		return
-	}
-	d.firstAttemptAt = l.deleteDeadLetter(d.ref)
-	if err := l.spec.checkContent(&e); err != nil {
-		l.putWithheld(d, err, now)
-	} else {
-		l.putEntry(d, deadDir, entry{Since: now, Reason: d.deadReason})
-	}
-	l.skip(e, now)
-	l.onFate(resources.FateDead, d)
+// excludesEvent reports whether event_types or filter certainly exclude e.
+func (s *spec) excludesEvent(e *events.Event) bool {
+	selected, err := s.selects(e)
+	return err == nil && !selected
 }
 
-// settleDeselected handles an unacknowledged message whose subject an edit has excluded. If the stream would delete it,
-// and the ledger has no record of it, it is withheld.
-func (l *lane) settleDeselected(ref string, now time.Time) {
-	_, hasNote := l.notes.byRef[ref]
-	if l.checkpoints.current.KeepsAcked || hasNote || l.isDead(ref) || l.unsettled[ref] != nil || l.active[ref] != nil {
-		l.queueAck(ref)
-		return
-	}
-	l.withhold(&delivery{ref: ref}, errOtherSubject, now)
+// newSelection returns the spec's rule for the log after a position.
+func (s *spec) newSelection(after events.Position) selection {
+	return selection{After: after, Topics: s.Topics, Types: s.EventTypes, Filter: s.Filter.String()}
 }

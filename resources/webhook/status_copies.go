@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"sync"
 	"time"
 	"unicode/utf8"
@@ -182,24 +181,6 @@ func (c *copier) publishCopy(ctx context.Context, e deadCopy) {
 		return
 	}
 	c.reportCopied(e)
-}
-
-// copiesToReceiver reports whether dead_letter.url has the same origin as the webhook's receiver.
-func (s *spec) copiesToReceiver() bool {
-	own, err := url.Parse(s.URL)
-	to, copyErr := url.Parse(s.DeadLetter.URL)
-	return err == nil && copyErr == nil && post.SameOrigin(own, to)
-}
-
-// copyTarget returns the target for copies of dead letters. It has the webhook's headers and credentials only if
-// copiesToReceiver is true.
-func (s *spec) copyTarget() post.Target {
-	target := post.DefaultTarget()
-	if s.copiesToReceiver() {
-		target.Endpoint = s.Endpoint
-	}
-	target.URL, target.Signing = s.DeadLetter.URL, s.Signing
-	return target
 }
 
 // postCopy posts a copy of a dead letter to dead_letter.url, with up to ten attempts. A stopping run doesn't retry.

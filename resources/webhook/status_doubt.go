@@ -2,7 +2,6 @@ package webhook
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
@@ -34,20 +33,11 @@ type doubtReview struct {
 	published   chan doubtRecord // receives the record to store, or zero after a failure; nil unless publishing
 }
 
-// reviewDoubts attends to the events in doubt. Its first call withholds those that the spec no longer selects, because
-// no attempt would, and they might block their ordering keys. The others get a notice. It returns when to call it
-// again, or zero for never.
-func (lp *loop) reviewDoubts(now time.Time) time.Time {
-	r := &lp.status.doubts
-	if !r.hasStarted {
-		unknown := slices.DeleteFunc(lp.lane.listCandidates(Ask{All: InDoubt}), lp.spec.hasSelected)
-		r.hasStarted, r.isLookingUp = true, lp.lookUpInBackground(nil, unknown)
-	}
-	if r.isLookingUp {
-		return time.Time{}
-	}
-	lp.status.notifyBlocked()
-	return lp.status.notifyDoubts(now)
+// blocker is an event in doubt that holds up later events until an operator replays or drops it.
+type blocker struct {
+	delivery *delivery // nil if there is no blocker
+	since    time.Time // when the event was left to the operator
+	reason   string    // names the event, what it blocks, and the remedy
 }
 
 // notifyDoubts publishes one notice for the events that wait for an operator and have had none. It bypasses the Outbox,
@@ -81,21 +71,6 @@ func (s *statusReporter) notifyDoubts(now time.Time) time.Time {
 	}
 	s.startDoubtNotice(oldest, doubtRecord{newest})
 	return r.checkAt
-}
-
-// findDoubtsAfter searches the events that were left to an operator after a time. It returns the oldest, or nil, and
-// the time of the newest.
-func (l *lane) findDoubtsAfter(after time.Time) (oldest *delivery, newest time.Time) {
-	for _, d := range l.unsettled {
-		if !d.needsOperator() || !d.failedAt.After(after) {
-			continue
-		}
-		if oldest == nil || compareDoubts(d, oldest) < 0 {
-			oldest = d
-		}
-		newest = times.Later(newest, d.failedAt)
-	}
-	return oldest, newest
 }
 
 // startDoubtNotice publishes a notice on another goroutine. If the run ends before record is stored, the next holder
@@ -134,4 +109,38 @@ func (s *statusReporter) finishDoubtNotice(now time.Time) {
 // explainDoubts returns the number of events in doubt and the remedy.
 func (s *statusReporter) explainDoubts() string {
 	return fmt.Sprintf("%d in doubt: the receiver may have them; see drm deliveries %s, then run drm replay or drm drop", s.lane.numInDoubt, s.claim.Key)
+}
+
+// notifyBlocked logs and publishes a new blocker, or the recovery after the last one. Only one blocker is reported at a
+// time, so that a crash with hundreds of events in doubt causes one notice.
+func (s *statusReporter) notifyBlocked() {
+	last := s.blocker
+	if d := last.delivery; d != nil && s.lane.isBlocker(d) && d.failedAt.Equal(last.since) {
+		return
+	}
+	d := s.lane.findBlocker()
+	if d == nil {
+		s.blocker = blocker{}
+		if last.delivery != nil && s.lane.pacer.failingSince.IsZero() && s.lane.disabled == nil {
+			s.notifyRecovered(time.Time{}) // a failing webhook recovers with its next delivery instead
+		}
+		return
+	}
+	s.blocker = blocker{d, d.failedAt, s.explainBlocker(d)}
+	s.runLogger().Warn("an event in doubt blocks later events", "event", d.ref, "err", s.blocker.reason)
+	s.notices.Add(notice.Blocked, notice.Data{State: stateInDoubt, Since: d.failedAt, Reason: s.blocker.reason, Event: eventName(d.ref)})
+}
+
+// explainBlocker returns the reason of the blocker d. An ordering key is part of the event's data, so it is quoted,
+// and shortened, only if the spec is known to select the event.
+func (s *statusReporter) explainBlocker(d *delivery) string {
+	blocked := "all later events"
+	if s.spec.Ordering == orderKey && d.key != d.ref {
+		blocked = "its ordering key"
+		if s.spec.hasSelected(candidate{d.ref, d.match}) {
+			blocked = fmt.Sprintf("the ordering key %.100q", d.key)
+		}
+	}
+	return fmt.Sprintf("%[1]s is in doubt and blocks %[2]s: check it with the receiver, then run drm replay %[3]s %[1]s or drm drop %[3]s %[1]s",
+		eventName(d.ref), blocked, s.claim.Key)
 }

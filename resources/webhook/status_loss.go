@@ -1,15 +1,10 @@
 package webhook
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"time"
 
-	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/resources"
 )
 
 const (
@@ -19,35 +14,6 @@ const (
 	// in memory.
 	deletionDelay = 1500 * time.Millisecond
 )
-
-// topicGapError is a gap in the cluster's topics, with trim's record as of after the deletion.
-type topicGapError struct {
-	error
-	size    int
-	trimmed trimmedRecord
-}
-
-func (e *topicGapError) Unwrap() error { return e.error }
-
-// CountLost returns the number of events in the gap.
-func (e *topicGapError) CountLost() int { return e.size }
-
-// explainGap turns a gap in the cluster's topics into a topicGapError, and returns any other err unchanged. It blocks
-// until it has read trim's record or ctx ends.
-func (sc *scope) explainGap(ctx context.Context, err error) error {
-	topics, ok := sc.source.(*topicSource)
-	if !ok || !errors.Is(err, events.ErrGap) {
-		return err
-	}
-	for {
-		if found, readErr := sc.book.Store().Read(ctx, cluster.StatePath(sc.claim.Key, TrimmedName)); readErr == nil {
-			return &topicGapError{err, topics.subscription.CountLost(), parseTrimmed(found[0].Value, found[0].Rev)}
-		}
-		if stopped := resources.Wait(ctx, rereadDelay); stopped != nil {
-			return stopped
-		}
-	}
-}
 
 // recordLoss stores, logs and counts a gap that the source has reported, unless it is counted already.
 func (s *statusReporter) recordLoss(err error) {

@@ -55,6 +55,7 @@ import (
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
+	"github.com/drm-cluster/drm/resources/natslog"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/state"
 )
@@ -160,4 +161,15 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 	defer lp.status.notices.Close(ctx)
 	lp.status.notifyDisabled() // the last holder may have died before its notice
 	return cache.Secrets.HideResult(ctx, lp.run())
+}
+
+// openSource opens the source that the spec names.
+func (r *Runner) openSource(s *spec, c cluster.Claim) source {
+	if s.Source.jetstream == nil {
+		return &topicSource{Log: r.log, names: s.Topics, key: c.Key}
+	}
+	return natslog.Open(s.Source.jetstream, natslog.Options{
+		Conns: r.nats, Consumer: natslog.ConsumerFor(c.Key.Kind, c.Key.ID), Room: 4*maxUnsettled + 16*s.Concurrency, AckWait: r.ackWait,
+		Newest: func() bool { return c.MayWrite(events.Form) },
+	})
 }

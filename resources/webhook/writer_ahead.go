@@ -13,16 +13,6 @@ const (
 	aheadInterval = 100 * time.Millisecond
 )
 
-// needsIntent reports whether the next holder must know about the attempt of d:
-//
-//   - The other modes must not repeat it.
-//   - With an ordering, only the last event of a key may be repeated: 1 2 2, but not 1 2 1 2.
-//   - An event with a ledger entry must count its attempts and keep to retry.schedule.
-//   - An event without a time gets that of its first attempt, which must be the same in a repeat.
-func (l *lane) needsIntent(d *delivery) bool {
-	return l.spec.Delivery != modeAtLeast || l.spec.Ordering != orderNone || d.dir != "" || d.event == nil || l.spec.lacksTime(d.event)
-}
-
 // admitAhead reports whether the admitted delivery d may be sent without an intent, and if so counts it. The first
 // attempt of a run may not: its write stores where a new webhook starts, and counts the attempt of an event that crashes
 // every holder.

@@ -11,7 +11,7 @@ var lossMutants = []mutant{
 	},
 	{
 		rule: "A webhook doesn't count a loss that trim has counted.", broken: "it ignores trim's record",
-		edits: []edit{{"resources/webhook/loss.go", "known = laterPosition(known, e.trimmed.Examined)", ""}},
+		edits: []edit{{"resources/webhook/lane_loss.go", "known = laterPosition(known, e.trimmed.Examined)", ""}},
 		in:    "resources/webhook", test: "TestEachEventIsDeliveredOrCountedAsLost", output: `the webhook has lost`,
 	},
 	{

@@ -11,7 +11,7 @@ var readingMutants = []mutant{
 	},
 	{
 		rule: "An edit of the filter sends nothing that was skipped.", broken: "a lazy cursor counts as exact",
-		edits: []edit{{"resources/webhook/ledger_exclusion.go", "if !last.Lazy ||", "if last.Lazy ||"}},
+		edits: []edit{{"resources/webhook/loop_resume.go", "if !last.Lazy ||", "if last.Lazy ||"}},
 		in:    "resources/webhook", test: "TestAnEditAfterACrashSendsNothingThatWasSkipped", output: `the receiver got`,
 	},
 	{

@@ -16,22 +16,22 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "every mode sends ahead",
-		edits: []edit{{"resources/webhook/writer_ahead.go", "l.spec.Delivery != modeAtLeast || ", ""}},
+		edits: []edit{{"resources/webhook/lane.go", "l.spec.Delivery != modeAtLeast || ", ""}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `is sent again in mode`,
 	},
 	{
 		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "ordered events are sent ahead",
-		edits: []edit{{"resources/webhook/writer_ahead.go", "l.spec.Ordering != orderNone || ", ""}},
+		edits: []edit{{"resources/webhook/lane.go", "l.spec.Ordering != orderNone || ", ""}},
 		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `ordered: sent`,
 	},
 	{
 		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "retries are sent ahead",
-		edits: []edit{{"resources/webhook/writer_ahead.go", " || d.dir != \"\"", ""}},
+		edits: []edit{{"resources/webhook/lane.go", " || d.dir != \"\"", ""}},
 		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `retry: sent`,
 	},
 	{
 		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "an event without a time is sent ahead",
-		edits: []edit{{"resources/webhook/writer_ahead.go", " || l.spec.lacksTime(d.event)", ""}},
+		edits: []edit{{"resources/webhook/lane.go", " || l.spec.lacksTime(d.event)", ""}},
 		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `no time: sent`,
 	},
 	{
@@ -84,7 +84,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A webhook that stops waits for its requests in flight.", broken: "a stop cancels the requests in flight",
-		edits: []edit{{"resources/webhook/loop.go", "sc.sender.attempt(sc.claim.Held, e,", "sc.sender.attempt(sc.ctx, e,"}},
+		edits: []edit{{"resources/webhook/scope.go", "sc.sender.attempt(sc.claim.Held, e,", "sc.sender.attempt(sc.ctx, e,"}},
 		in:    "resources/webhook", test: "TestAnEditWaitsForTheAnswer", output: `the run ended|on record is`,
 	},
 	{
@@ -159,12 +159,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An added topic follows start.", broken: "an added topic begins at the cursor",
-		edits: []edit{{"resources/webhook/ledger_history.go", "\tcase grown:\n", "\tcase grown && false:\n"}},
+		edits: []edit{{"resources/webhook/lane_selection.go", "\tcase grown:\n", "\tcase grown && false:\n"}},
 		in:    "resources/webhook", test: "TestAddedTopicStartsNow", output: `the receiver got`,
 	},
 	{
 		rule: "An added topic follows start.", broken: "an added topic begins at the latest edit",
-		edits: []edit{{"resources/webhook/ledger_history.go", "if before.Rev <= last || ", "if true || "}},
+		edits: []edit{{"resources/webhook/scope.go", "if before.Rev <= last || ", "if true || "}},
 		in:    "resources/webhook", test: "TestAddedTopicStartsNow", output: `the receiver got`,
 	},
 	{

@@ -6,7 +6,7 @@ package mutants
 var withholdMutants = []mutant{
 	{
 		rule: "A webhook sends only the events that its spec selects.", broken: "a retry doesn't check the spec",
-		edits: []edit{{"resources/webhook/spec_selection.go", "sc.spec.readSelected(sc.ctx, sc.source.Get, candidate{d.ref, d.match})", "sc.source.Get(sc.ctx, d.ref)"}},
+		edits: []edit{{"resources/webhook/scope.go", "sc.spec.readSelected(sc.ctx, sc.source.Get, candidate{d.ref, d.match})", "sc.source.Get(sc.ctx, d.ref)"}},
 		in:    "resources/webhook", test: "TestUnselectedEventsAreWithheld", output: `want only selected events`,
 	},
 	{

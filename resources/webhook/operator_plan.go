@@ -1,0 +1,355 @@
+package webhook
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/nearest"
+)
+
+// Choice selects the events to replay or drop, in exactly one of three ways: by name, by state, or, for a replay, by a
+// range of the log that starts after a position or at a time.
+type Choice struct {
+	Events []string // ids, topic/id, or refs
+	All    State
+	After  *events.Position
+	Since  time.Time
+	// Until or Before ends the range: with the event at a position, or before a time. Without them it extends to the
+	// end of the log. Without After and Since it starts with the oldest event.
+	Until  *events.Position
+	Before time.Time
+}
+
+// Plan describes a replay or a drop before Carry submits it to the webhook's holder.
+type Plan struct {
+	Do     Action     `json:"do"`
+	Events []Delivery `json:"events"` // the events to replay or drop; those already delivered have no State
+	// After and Until are set instead of Events for the replay of a range. Again is the number of events of the
+	// webhook's topics in that range, up to the cursor. For a stream, it is the difference of the sequence numbers.
+	After string `json:"after,omitempty"`
+	Until string `json:"until,omitempty"`
+	Again int    `json:"again,omitempty"`
+	// Disabled is set if the webhook is disabled: a replay sends nothing until it is enabled again.
+	Disabled *Disabled `json:"disabled,omitempty"`
+	// Gone is the number of selected events that a replay omits, because they have left the log.
+	Gone int `json:"gone,omitempty"`
+	// Withheld is the number of chosen events that a replay omits, because the webhook's spec doesn't select them.
+	Withheld int `json:"withheld,omitempty"`
+	// Unchecked is the number of events that could not be read in advance. Their attempts may still withhold them.
+	Unchecked int `json:"unchecked,omitempty"`
+
+	id   string
+	asks []Ask
+}
+
+// Plan resolves c to the events that the action would affect. It changes nothing. Errors are ErrWrong, ErrNoEvent and
+// those of Look.
+func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*Plan, error) {
+	if err := c.validate(do); err != nil {
+		return nil, err
+	}
+	l, d, err := o.loadDeliveries(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	p := &Plan{Do: do, Events: []Delivery{}, Disabled: d.Disabled, id: id}
+	switch {
+	case c.All != "":
+		p.asks = []Ask{{Do: do, All: c.All}}
+		for _, e := range d.Events {
+			if e.State == c.All {
+				p.Events = append(p.Events, e)
+			}
+		}
+	case len(c.Events) > 0:
+		if err := o.planNamed(ctx, p, d, c.Events); err != nil {
+			return p, err
+		}
+	case (c.After == nil || !c.Before.IsZero()) && len(d.Topics) == 0:
+		return nil, fmt.Errorf("%w: its events are not stored in etcd and can't be searched by time; give a position", ErrWrong)
+	default:
+		return p, o.planRange(ctx, p, d, c)
+	}
+	if err := p.excludeGone(c); err != nil {
+		return p, err
+	}
+	o.excludeWithheld(ctx, p, l, c)
+	return p, nil
+}
+
+// PlanAll returns a plan for each webhook that has events in the state all, by the webhook's id. It reads only the keys
+// of the ledgers, so the events have only a ref and a state, and include those that a replay will omit. The ledger of
+// a removed webhook has a plan too. The error may be ErrWrong.
+func (o *Operator) PlanAll(ctx context.Context, do Action, all State) (map[string]*Plan, error) {
+	if err := (Choice{All: all}).validate(do); err != nil {
+		return nil, err
+	}
+	plans, dir := map[string]*Plan{}, all.dir()
+	root := strings.TrimSuffix(cluster.StatePath(cluster.Key{Kind: Kind}, ""), "/")
+	err := o.store.List(ctx, lease.Range{Below: root, KeysOnly: true}, func(b cluster.Batch) error {
+		for _, r := range b.Records {
+			id, name, _ := strings.Cut(strings.TrimPrefix(r.Path, root), "/")
+			ref, ok := strings.CutPrefix(name, dir)
+			if !ok {
+				continue
+			}
+			if plans[id] == nil {
+				plans[id] = &Plan{Do: do, id: id, asks: []Ask{{Do: do, All: all}}}
+			}
+			plans[id].Events = append(plans[id].Events, Delivery{Event: ref, State: all})
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list the deliveries of all webhooks: %w", err)
+	}
+	return plans, nil
+}
+
+// planRange resolves the times in c to positions, and fills p with the replay of that range of the log.
+func (o *Operator) planRange(ctx context.Context, p *Plan, d Deliveries, c Choice) error {
+	for _, end := range []struct {
+		time time.Time
+		at   **events.Position
+	}{{c.Since, &c.After}, {c.Before, &c.Until}} {
+		if end.time.IsZero() {
+			continue
+		}
+		found, err := events.Since(ctx, o.store, d.Topics, end.time)
+		if err != nil {
+			return fmt.Errorf("%w: %w", ErrWrong, err)
+		}
+		*end.at = &found
+	}
+	if c.After == nil {
+		c.After = &events.Position{}
+	}
+	last := d.furthest
+	if c.Until != nil {
+		if !events.AllRead(ctx, o.store) {
+			return fmt.Errorf("%w: a node runs an older release, which would replay to the end of the log; upgrade it first, or name events", ErrWrong)
+		}
+		p.Until = c.Until.String()
+		if c.Until.Compare(last) < 0 {
+			last = *c.Until
+		}
+	}
+	p.After, p.asks = c.After.String(), []Ask{{Do: p.Do, After: c.After, Until: c.Until}}
+	if len(d.Topics) == 0 {
+		p.Again = int(max(0, last.Rev-c.After.Rev))
+		return nil
+	}
+	err := events.List(ctx, o.store, d.Topics, func(l events.Listed) error {
+		if l.At.Compare(*c.After) > 0 && l.At.Compare(last) <= 0 {
+			p.Again++
+		}
+		return nil
+	})
+	if c.Until != nil && p.Again == 0 && err == nil {
+		p.asks = nil
+	}
+	return err
+}
+
+// validate returns an ErrWrong error unless c selects events in exactly one way that the action supports.
+func (c Choice) validate(do Action) error {
+	modes := 0
+	for _, isSet := range []bool{len(c.Events) > 0, c.All != "", c.After != nil || !c.Since.IsZero() || c.Until != nil || !c.Before.IsZero()} {
+		if isSet {
+			modes++
+		}
+	}
+	switch {
+	case do != Replay && do != Drop:
+		return fmt.Errorf("%w: %q is neither replay nor drop", ErrWrong, do)
+	case modes != 1:
+		return fmt.Errorf("%w: give exactly one of: event names, a state, or a range of the log", ErrWrong)
+	case c.All != "" && c.All.dir() == "":
+		return fmt.Errorf("%w: the state is %q; it must be %s, %s or %s", ErrWrong, c.All, Waiting, InDoubt, Dead)
+	case c.After != nil && !c.Since.IsZero() || c.Until != nil && !c.Before.IsZero():
+		return fmt.Errorf("%w: a range of the log can have only one start and one end", ErrWrong)
+	case do == Drop && c.Events == nil && c.All == "":
+		return fmt.Errorf("%w: a range of the log can't be dropped, only events that are waiting, in doubt or dead", ErrWrong)
+	}
+	return nil
+}
+
+// planNamed adds the named events to p. It searches the ledger's entries first and then, for a replay, the log.
+func (o *Operator) planNamed(ctx context.Context, p *Plan, d Deliveries, names []string) error {
+	var missing []string
+	for _, name := range names {
+		found, err := findByName(name, d.Events, func(e Delivery) string { return e.Event })
+		switch {
+		case err != nil:
+			return err
+		case found != nil:
+			p.addEvent(*found)
+		default:
+			missing = append(missing, name)
+		}
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	candidates := make([]string, 0, len(d.Events))
+	for _, e := range d.Events {
+		candidates = append(candidates, eventName(e.Event))
+	}
+	if p.Do == Drop {
+		return noEventError(missing[0], candidates, "only events that are waiting, in doubt or dead can be dropped; see drm deliveries")
+	}
+	return o.planSettled(ctx, p, d, missing, candidates)
+}
+
+// maxSuggestionCandidates limits the names that are searched for a "did you mean" suggestion.
+const maxSuggestionCandidates = 10_000
+
+// planSettled adds named events that have no ledger entry to p, looking them up in the log. Events stored outside etcd
+// must be named by ref, and are looked up by the holder. known lists names to suggest.
+func (o *Operator) planSettled(ctx context.Context, p *Plan, d Deliveries, names, candidates []string) error {
+	if len(d.Topics) == 0 {
+		for _, name := range names {
+			if _, _, _, err := events.ParseRef(name); err != nil {
+				return noEventError(name, candidates, "the webhook has no record of it, and its source is outside etcd; name a delivered event by its ref, as drm deliveries -o json shows it")
+			}
+			p.addEvent(Delivery{Event: name})
+		}
+		return nil
+	}
+	logged := map[string][]events.Listed{}
+	err := events.List(ctx, o.store, d.Topics, func(l events.Listed) error {
+		for _, name := range names {
+			if nameMatches(name, l.Ref()) {
+				logged[name] = append(logged[name], l)
+			}
+		}
+		if len(candidates) < maxSuggestionCandidates {
+			candidates = append(candidates, eventName(l.Ref()))
+		}
+		return nil
+	})
+	for _, name := range names {
+		if err != nil {
+			return err
+		}
+		var found *events.Listed
+		if found, err = findByName(name, logged[name], events.Listed.Ref); err == nil && found == nil {
+			err = noEventError(name, candidates, "it is neither in the log nor in the webhook's records")
+		}
+		switch {
+		case err != nil:
+			return err
+		case found.At.Compare(d.position) > 0:
+			return fmt.Errorf("replay event %s: %w yet: the webhook has not reached it, and has consumed the log only up to %s", name, ErrNoEvent, d.Cursor)
+		}
+		p.addEvent(Delivery{Event: found.Ref()})
+	}
+	return nil
+}
+
+// noEventError returns an ErrNoEvent error for name, with a suggestion from candidates, which have the form topic/id.
+// It may modify candidates.
+func noEventError(name string, candidates []string, reason string) error {
+	hint := ""
+	if !strings.Contains(name, "/") {
+		for i := range candidates {
+			_, candidates[i], _ = strings.Cut(candidates[i], "/")
+		}
+	}
+	if suggestion := nearest.Name(name, candidates); suggestion != "" {
+		hint = "; did you mean " + suggestion + "?"
+	}
+	return fmt.Errorf("find event %s: %w: %s%s", name, ErrNoEvent, reason, hint)
+}
+
+// addEvent adds a request for e to the plan, unless it has one.
+func (p *Plan) addEvent(e Delivery) {
+	if slices.ContainsFunc(p.asks, func(a Ask) bool { return a.Event == e.Event }) {
+		return
+	}
+	p.Events = append(p.Events, e)
+	p.asks = append(p.asks, Ask{Do: p.Do, Event: e.Event})
+}
+
+// findByName returns the candidate whose ref matches name, or nil if there is none. It returns an error if
+// several match.
+func findByName[T any](name string, candidates []T, ref func(T) string) (found *T, err error) {
+	for i := range candidates {
+		switch r := ref(candidates[i]); {
+		case !nameMatches(name, r):
+		case found != nil:
+			return nil, fmt.Errorf("%w: %s is the name of %s and of %s; give topic/id or the ref", ErrWrong, name, eventName(ref(*found)), eventName(r))
+		default:
+			found = &candidates[i]
+		}
+	}
+	return found, nil
+}
+
+// nameMatches reports whether name is the id, the topic/id or the ref of the event ref.
+func nameMatches(name, ref string) bool {
+	topic, id, _, err := events.ParseRef(ref)
+	return name == ref || err == nil && (name == id || name == topic+"/"+id)
+}
+
+// errGone is why the replay of a named event is refused.
+var errGone = errors.New("it is gone from the log; publish it again, and remove its record with drm drop")
+
+// excludeGone removes the events that are gone from the plan of a replay. It returns an ErrNoEvent error if the
+// operator has named one.
+func (p *Plan) excludeGone(c Choice) error {
+	isGone := func(d Delivery) bool { return d.Gone }
+	i := slices.IndexFunc(p.Events, isGone)
+	if p.Do != Replay || i < 0 {
+		return nil
+	}
+	first, n := p.Events[i].Name(), len(p.Events)
+	p.Events = slices.DeleteFunc(p.Events, isGone)
+	p.Gone = n - len(p.Events)
+	if c.All == "" {
+		return fmt.Errorf("replay event %s: %w: %w", first, ErrNoEvent, errGone)
+	}
+	return nil
+}
+
+// excludeWithheld removes from the plan of a replay the events that the holder will withhold. It leaves that to the
+// holder for a stream, which an Operator can't read, and while the stored spec is invalid or not permitted.
+func (o *Operator) excludeWithheld(ctx context.Context, p *Plan, l ledger, c Choice) {
+	if p.Do != Replay || len(p.Events) == 0 {
+		return
+	}
+	p.Unchecked = len(p.Events)
+	stored, err := o.store.Read(ctx, cluster.ResourcePath(cluster.Key{Kind: Kind, ID: p.id}))
+	if err != nil {
+		return
+	}
+	s, err := parseSpec(stored[0].Value)
+	if err != nil && !cluster.IsOverlooked(err) {
+		return
+	}
+	l.inferMatches(s)
+	all := make([]candidate, len(p.Events))
+	for i, e := range p.Events {
+		all[i].ref = e.Event
+		if m := l.entries[e.State.dir()][e.Event].Match; m != matchInherited || c.All != "" {
+			all[i].match = m
+		}
+	}
+	get := func(ctx context.Context, ref string) (events.Event, error) {
+		topic, id, at, err := events.ParseRef(ref)
+		if err != nil || s.Source.jetstream != nil {
+			return events.Event{}, errors.ErrUnsupported
+		}
+		return events.Read(ctx, o.store, events.Listed{Topic: topic, ID: id, At: at, Path: events.Root + at.Name})
+	}
+	found := s.lookUp(ctx, get, slices.DeleteFunc(all, s.hasSelected))
+	p.Events = slices.DeleteFunc(p.Events, func(e Delivery) bool { return found.withheld[e.Event] != nil })
+	p.Withheld, p.Unchecked = len(found.withheld), found.unchecked+len(found.gone) // get misses a key that differs from its ID
+}
