@@ -18,7 +18,9 @@ var (
 // A package comment that maps its package's files names each of them, and no others. The files for single platforms
 // count as one, without their suffix.
 func TestFileMapsAreComplete(t *testing.T) {
-	mapFiles := []string{"cluster/doc.go", "lease/doc.go", "internal/control/control.go", "internal/node/node.go"}
+	mapFiles := []string{
+		"cluster/doc.go", "lease/doc.go", "internal/control/control.go", "internal/node/node.go", "resources/webhook/webhook.go",
+	}
 	for _, mapFile := range mapFiles {
 		parsed, err := parser.ParseFile(token.NewFileSet(), mapFile, nil, parser.PackageClauseOnly|parser.ParseComments)
 		if err != nil {

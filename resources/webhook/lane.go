@@ -59,11 +59,15 @@ func (d *delivery) needsOperator() bool { return d.dir == doubtDir && d.dueAt.Is
 // outcome, and what to write to the ledger. It does no I/O and reads no clock, and leaves it to admission whether a
 // request may start. Only one goroutine may use it.
 //
-//	read ─▶ queue ─▶ active ─▶ settled
-//	          │       │  ▲
-//	  (behind │       ▼  │ due
-//	  its key)└────▶ waiting ─────▶ dead
-//	                  doubt ──ask──▶
+//	read ─▶ queue ─▶ active ─▶ settled: delivered or dropped
+//	          │       ▲  ├───▶ dead
+//	  (behind │   due │  ├───▶ doubt: until a probe, the last holder or an operator decides
+//	  its key)│       │  ▼
+//	          └─────▶ waiting
+//
+// An operator's replay makes a dead letter or an event in doubt wait again, and a drop settles it.
+//
+// The lane's methods are in this file and in lane_*.go; the package comment gives the subject of each.
 type lane struct {
 	spec         *spec
 	pacer        *pacer          // belongs to the admission; the lane records outcomes in it and schedules retries by it

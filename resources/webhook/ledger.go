@@ -25,7 +25,7 @@ import (
 // The other entries are:
 //
 //	selections            which events were selected from which range of the log (ledger_history.go)
-//	notes/<ref>           a settled event was dropped, or replayed by name (ledger_history.go)
+//	notes/<ref>           a settled event was dropped, or replayed by name (lane_selection.go)
 //	trimmed, losses       the events that were deleted before they were delivered (loss.go)
 //	notified              the events in doubt that have had a notice (status_doubt.go)
 //	consumers/<hash>      a JetStream consumer that the webhook has used (reader_consumers.go)

@@ -8,8 +8,9 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// An exclusion keeps an edit from sending what was skipped. If a run dies with a lazy cursor (reader_lazy.go), nobody knows how
-// far it has skipped. So its selection still excludes events in the range (After, Until], from that cursor to the edit.
+// An exclusion keeps an edit from sending what was skipped. If a run dies with a lazy cursor (reader_lazy.go), nobody
+// knows how far it has skipped. So its selection still excludes events in the range (After, Until], from that cursor to
+// the edit.
 type exclusion struct {
 	selection
 	rule *spec // compiled on first use

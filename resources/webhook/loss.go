@@ -11,7 +11,7 @@ import (
 
 // A webhook's losses are in two ledger entries of constant size, each with one writer:
 //
-//	trimmed    by the holder of trim/topics, before it deletes events, whether or not the webhook runs (loss_recorder.go)
+//	trimmed    by trim's LossRecorder, before it deletes events, whether or not the webhook runs
 //	losses     by the webhook's holder, with the cursor: the gaps that trim has not counted
 //
 // Trim counts from the stored cursor. The holder may have some of those events in memory, and subtracts each one that

@@ -10,33 +10,82 @@
 //
 //   - Before a byte of an event is sent, the intent to send it is stored in the ledger, fenced by the claim's epoch.
 //     The outcome is stored after the attempt. If a holder dies in between, the event is in doubt for the next holder:
-//     it may or may not have been sent. Only at_least_once may send a bounded number of events first (writer_ahead.go).
+//     it may or may not have been sent. Only at_least_once may send a bounded number of events first.
 //   - An intent is stored only once its request has a connection, and a node has a bounded number of intents whose
-//     requests are not written yet (writer_intent.go).
+//     requests are not written yet.
 //   - An attempt is in doubt only if the receiver may have the complete request. Otherwise it is retried in every
 //     delivery mode.
 //   - A process that survives the loss of its claim reports the outcomes of its attempts to the next holder.
 //   - Every event is delivered, or is in the ledger with a reason: waiting, in doubt or dead. An event that is trimmed
-//     from the log before that is counted in the ledger as lost (loss.go, loss_recorder.go, status_loss.go, lane_loss.go).
-//   - No attempt, probe or copy is made of an event that the current spec doesn't select (spec_selection.go, loop_ask.go).
+//     from the log before that is counted in the ledger as lost.
+//   - No attempt, probe or copy is made of an event that the current spec doesn't select.
 //   - A stream that deletes acknowledged messages keeps a dead letter until it is delivered, dropped or copied.
 //   - Nothing is sent once the claim is lost. The epoch is sent as a fencing token in the header drm-fence, so that a
 //     receiver can refuse requests that a paused process still had in its buffers.
 //   - A webhook without events writes nothing, except the checkpoint of a stream in which other subjects have events,
-//     and a lazy cursor (reader_lazy.go) when its run starts and stops.
-//   - The events that are read ahead, and the requests beyond a webhook's first, keep to the node's memory budgets
-//     (reader_memory.go).
+//     and a lazy cursor when its run starts and stops.
+//   - The events that are read ahead, and the requests beyond a webhook's first, keep to the node's memory budgets.
 //
 // No sender can guarantee more. A request without a response may or may not have been processed, and only the receiver
 // knows which. It can deduplicate by the header webhook-id, which is the same in every attempt.
 //
-// The ledger (ledger.go) is the state in the store. The lane (lane.go, lane_settle.go, lane_persist.go, ledger_history.go,
-// lane_ask.go) is a state machine without I/O, so it can be tested without a network or a clock. The loop (loop.go,
-// loop_resume.go) drives it: the reader fills it from the source, the admission (admission.go, admission_validation.go, admission_startgate.go,
-// admission_pacer.go, login.go) decides whether a request may start, the writer stores intents and outcomes, the
-// sender (sender.go, spec_payload.go, spec_template.go, spec_outcome.go, sender_probe.go) makes the requests, and the statusReporter
-// (status.go, lane_doubt.go, status_doubt.go, status_copies.go) makes the state visible. Operator (operator.go, skip.go) inspects and
-// controls a webhook from outside its run.
+// The ledger is the state in the store. The lane is a state machine without I/O, so it can be tested without a network
+// or a clock. The loop drives it: the reader fills it from the source, the admission decides whether a request may
+// start, the writer stores intents and outcomes, the sender makes the requests, and the statusReporter makes the state
+// visible. The methods of each of these types are in the files with its prefix:
+//
+//	scope.go                 what the parts of one run share
+//	loop.go                  the loop of one run
+//	loop_resume.go           where a run starts
+//	loop_ask.go              operator requests, the lookup before a replay, and test events
+//
+//	lane.go                  the queue, the ordering, and which event is next
+//	lane_settle.go           what follows from an outcome: done, a retry or a dead letter
+//	lane_doubt.go            events in doubt, the results of probes, and the events that block others
+//	lane_ask.go              what an operator's request changes
+//	lane_selection.go        changes of the selection, notes, and withheld events
+//	lane_loss.go             gaps, and events that were deleted while they waited
+//	lane_persist.go          the transactions of the ledger, and the restoring of a lane from it
+//
+//	reader.go                reading ahead from topics or a stream
+//	reader_jetstream.go      the pulls and surveys of a stream
+//	reader_consumers.go      the records and the removal of JetStream consumers
+//	reader_lazy.go           lazy cursors, which skip filtered events without a write
+//	reader_memory.go         the memory for queued events and for requests
+//	reader_parsed.go         the node's cache of events parsed for filters
+//
+//	admission.go             the limits of a request, in order, with the login and host_limit
+//	admission_validation.go  the wait for the validation handshake
+//	admission_startgate.go   the precedence of webhooks that have sent nothing yet
+//	admission_pacer.go       the rate limit, Retry-After and the circuit breaker
+//
+//	writer.go                one transaction at a time
+//	writer_intent.go         the gate that holds a request until its intent is stored
+//	writer_ahead.go          attempts that are sent without an intent
+//
+//	sender.go                attempts
+//	sender_probe.go          probes, and the validation handshake
+//
+//	status.go                the condition, metrics and notices
+//	status_doubt.go          the notices of events in doubt
+//	status_loss.go           the warning and the notice of a loss
+//	status_copies.go         copies of dead letters
+//
+//	spec.go                  the fields, their defaults and their checks
+//	spec_selection.go        whether the spec selects an event that is read again
+//	spec_payload.go          the body and headers of a request
+//	spec_template.go         placeholders in a request
+//	spec_outcome.go          the outcome of an attempt, and how the spec classifies it
+//
+//	ledger.go                the stored entries
+//	ledger_history.go        the selections, and the ranges that were passed over
+//	ledger_exclusion.go      events that a lazy cursor may have skipped
+//	loss.go                  the stored counts of lost events
+//	loss_recorder.go         how trim counts events before it deletes them
+//
+//	operator.go              the inspection and control of a webhook from outside its run
+//	operator_plan.go         which events a replay or a drop affects
+//	sample.go                drm validate --sample
 package webhook
 
 import (
