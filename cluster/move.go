@@ -5,8 +5,8 @@ import (
 	"cmp"
 	"container/heap"
 	"iter"
-	"math"
 	"maps"
+	"math"
 	"slices"
 	"time"
 

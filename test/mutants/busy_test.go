@@ -51,7 +51,7 @@ var busyMutants = []mutant{
 	},
 	{
 		rule: "An overloaded node keeps its connections.", broken: "a late pong counts as silence",
-		edits: []edit{{"resources/websocket/wire.go", "5 * time.Second, 12", "5 * time.Second, 0"}},
+		edits: []edit{{"internal/base/limit/cpu.go", "5 * time.Second, 12", "5 * time.Second, 0"}},
 		in:    "resources/websocket", test: "TestOverloadExtendsTheReadDeadline", output: `want the late byte`,
 	},
 	{

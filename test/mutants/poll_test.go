@@ -187,7 +187,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "The gap of a stream lasts until its first item.", broken: "it ends when the stream opens",
-		edits: []edit{{"resources/httppoll/stream.go", "time.AfterFunc(pipeline.QuietWait,", "time.AfterFunc(0,"}},
+		edits: []edit{{"resources/httppoll/stream.go", "held, pipeline.QuietWait,", "held, 0,"}},
 		in:    "resources/httppoll", test: "TestGapOfAQuietStream", output: `a gap without from`,
 	},
 	{
