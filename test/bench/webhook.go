@@ -298,7 +298,7 @@ func measureResume(ctx context.Context, h *webhookStage) ([]row, error) {
 	if err := errors.Join(h.receiver.mute(ctx), h.putWebhooks(ctx)); err != nil {
 		return nil, err
 	}
-	first, err := h.Start(ctx, nodeID(0), fmt.Sprintf("--weight=%d", cluster.MaxWeight))
+	first, err := h.Start(ctx, nodeID(0), "--balance=off")
 	if err != nil {
 		return nil, err
 	}
@@ -308,7 +308,7 @@ func measureResume(ctx context.Context, h *webhookStage) ([]row, error) {
 	if err := h.load.fill(ctx, backlog, h.n); err != nil {
 		return nil, err
 	}
-	if _, err := h.Start(ctx, nodeID(1), "--weight=1"); err != nil {
+	if _, err := h.Start(ctx, nodeID(1)); err != nil {
 		return nil, err
 	}
 	// The client's connection limit caps the requests in flight. A webhook takes several connections at a time, so up
