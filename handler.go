@@ -17,6 +17,9 @@ import (
 	"github.com/drm-cluster/drm/internal/node/crash"
 )
 
+// ErrUnwanted is the cause of a handler's context if the resource was removed or paused.
+var ErrUnwanted = cluster.ErrUnwanted
+
 // Handler runs the resources of a kind. [Typed] and [HandlerFunc] make one from a function.
 //
 // A Handler that also has the method Check(json.RawMessage) error validates specs. An invalid spec is reported in the
@@ -24,7 +27,7 @@ import (
 // panics or takes over five seconds.
 type Handler interface {
 	// Hold runs one resource until ctx ends. ctx has the values of the context passed to Run, and context.Cause(ctx) is
-	// the reason why it ended, such as cluster.ErrUnwanted if the resource was removed or paused.
+	// the reason why it ended, such as ErrUnwanted.
 	//
 	// After ctx has ended, Hold must return within Options.StopTimeout. The next holder waits for that. If this process
 	// has lost its lease and Hold is late, the process exits with code 70.

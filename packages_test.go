@@ -15,21 +15,18 @@ import (
 // userPackageLink matches a doc link to drm, kinds or drmtest, or to one of their names.
 var userPackageLink = regexp.MustCompile(`\[github\.com/drm-cluster/drm(/kinds|/drmtest)?(\.\w+)*\]`)
 
-// Few of the public packages are meant for users. Each of the others says in its first sentence whom it is for, and in
-// its first paragraph which package a user wants instead.
-func TestPackagesSayWhomTheyAreFor(t *testing.T) {
+// A list of packages shows only the first sentence of each, so that says what the package does. Few are meant for users,
+// and each of the others names in its first paragraph the package that a user wants instead.
+func TestPackagesSayWhatTheyDo(t *testing.T) {
 	for dir, comment := range readPublicPackageComments(t) {
-		if slices.Contains([]string{".", "kinds", "drmtest"}, dir) {
-			continue
-		}
 		paragraph, _, _ := strings.Cut(comment, "\n\n")
 		paragraph = strings.Join(strings.Fields(paragraph), " ")
-		opening := "Package " + path.Base(dir) + " is for "
-		if strings.HasPrefix(dir, "test/") {
-			opening += "drm's own tests"
+		if dir != "." && (!strings.HasPrefix(paragraph, "Package "+path.Base(dir)+" ") || strings.Contains(paragraph, path.Base(dir)+" is for ")) {
+			t.Errorf("%s: the package comment begins %q, want its name and what it does", dir, paragraph)
 		}
-		if !strings.HasPrefix(paragraph, opening) || !userPackageLink.MatchString(paragraph) {
-			t.Errorf("%s: the package comment begins %q, want %q and a doc link to drm, kinds or drmtest", dir, paragraph, opening)
+		needsNoLink := slices.Contains([]string{".", "kinds", "drmtest"}, dir) || strings.HasPrefix(dir, "test/")
+		if !needsNoLink && !userPackageLink.MatchString(paragraph) {
+			t.Errorf("%s: the package comment begins %q, want a doc link to drm, kinds or drmtest there", dir, paragraph)
 		}
 	}
 }

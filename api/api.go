@@ -1,5 +1,5 @@
-// Package api is for programs that were written before [github.com/drm-cluster/drm]. It builds a node's HTTP server
-// from its parts.
+// Package api builds a node's HTTP server from its parts, for programs that were written before
+// [github.com/drm-cluster/drm].
 //
 // Deprecated: Use drm.Node.Handler, Probes or Serve, with drm.Options.Access and kinds.Add.
 package api

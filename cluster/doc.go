@@ -1,8 +1,7 @@
-// Package cluster is for drm's own use; programs use [github.com/drm-cluster/drm], and need this package only for
-// errors such as [ErrUnwanted].
+// Package cluster is drm's engine, which runs each resource on exactly one live node without a leader. Programs use
+// [github.com/drm-cluster/drm].
 //
-// The package is drm's engine. It runs each resource on exactly one live node, and moves the resource when that node
-// fails, leaves or holds more than its share. There is no leader.
+// The engine moves a resource when its node fails, leaves or holds more than its share.
 //
 // Users put resource specs into a linearizable store, normally etcd. Every node watches the same keys and computes the
 // same deterministic plan from them. A node takes a resource by creating its claim key with compare-and-swap, attached

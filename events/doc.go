@@ -1,7 +1,5 @@
-// Package events is for drm's own use, except for [Event], [Receipt] and the errors of
-// [github.com/drm-cluster/drm.Node.Publish], with which programs publish.
-//
-// The package implements the event log: topics stored in etcd.
+// Package events implements the event log: topics stored in etcd. Programs need only [Event], [Receipt] and the errors,
+// to publish with [github.com/drm-cluster/drm.Node.Publish].
 //
 //	drm publish, POST /v1/events/<topic>, etcdctl put
 //	      │ Publisher; on leases of MaxRetention, unless trim deletes the events

@@ -1,6 +1,7 @@
-// Package lease is for drm's own use; programs connect to etcd with [github.com/drm-cluster/drm].
+// Package lease implements cluster.Store on etcd, for drm's own use. Programs connect to etcd with
+// [github.com/drm-cluster/drm].
 //
-// The package implements [cluster.Store] on etcd. It knows nothing of drm's protocol beyond that interface.
+// The package knows nothing of drm's protocol beyond [cluster.Store].
 //
 // # Guarantees
 //

@@ -1,7 +1,5 @@
-// Package measure is for drm's own benchmarks; programs use [github.com/drm-cluster/drm].
-//
-// The package has the code that test/bench and "drm bench" share: in-process nodes on a real etcd, whose runners are
-// idle, and a ledger in which the runners record their starts and stops.
+// Package measure has the code that test/bench and "drm bench" share: in-process nodes on a real etcd, whose runners
+// are idle, and a ledger in which the runners record their starts and stops. Programs use [github.com/drm-cluster/drm].
 //
 //	Scratch ──keys on leases──▶ etcd ◀── Cluster (nodes: cluster.Loop on lease.Store)
 //	   │                                    │ runners

@@ -1,7 +1,5 @@
-// Package metrics is for drm's own use; programs get these metrics with [github.com/drm-cluster/drm/kinds.Add].
-//
-// The package exports the Prometheus metrics of the built-in kinds and sinks (see Metrics.Meter), in addition to the
-// metrics that package drm exports for every node.
+// Package metrics exports the Prometheus metrics of the built-in kinds and sinks, in addition to those that package drm
+// exports for every node. Programs get them with [github.com/drm-cluster/drm/kinds.Add].
 package metrics
 
 import (

@@ -1,6 +1,5 @@
-// Package nearest is for drm's own use; programs use [github.com/drm-cluster/drm].
-//
-// The package suggests the intended name for a misspelt spec field, flag or variable.
+// Package nearest suggests the intended name for a misspelt spec field, flag or variable, for drm's own use. Programs
+// use [github.com/drm-cluster/drm].
 package nearest
 
 import "strings"

@@ -1,8 +1,6 @@
-// Package resources is for drm's built-in kinds; programs run those with [github.com/drm-cluster/drm/kinds], and write
-// their own with [github.com/drm-cluster/drm].
-//
-// The package contains the code that all resource kinds share: strict spec decoding, expressions and templates, secret
-// references, TLS, the egress guard, backoff, connect limits, and metrics callbacks.
+// Package resources has the code that the built-in kinds share: strict spec decoding, expressions and templates, secret
+// references, TLS, the egress guard, backoff, connect limits, and metrics callbacks. Programs run those kinds with
+// [github.com/drm-cluster/drm/kinds], and write their own with [github.com/drm-cluster/drm].
 //
 // A spec is untrusted input from anyone who can write to the store. It chooses what to connect to and how, but cannot
 // widen what the node's operator allows. The Guard checks every address at dial time, after name resolution, and no

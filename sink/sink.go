@@ -1,7 +1,5 @@
-// Package sink is for drm's own use, except for [Message], which programs receive as
+// Package sink delivers the messages that resources receive, for drm's own use. Programs get each [Message] as a
 // [github.com/drm-cluster/drm/kinds.Message].
-//
-// The package delivers the messages that resources receive.
 //
 //	websocket ─┐                                      ┌─ stdout:  lines, one writer for the process
 //	redis      ├─ pipeline ──Push──▶ Buffer ─batches─▶├─ file:    lines, rotated, one writer for each file

@@ -1,7 +1,7 @@
-// Package state is for drm's own use; programs store data with [github.com/drm-cluster/drm.Resource.Save].
+// Package state stores the data of a resource that must survive a failover, such as a cursor, for drm's own use.
+// Programs call [github.com/drm-cluster/drm.Resource.Save].
 //
-// The package stores the data of a resource that must survive a failover, such as a cursor. The holder's epoch is the
-// fencing token of every write.
+// The holder's epoch is the fencing token of every write.
 //
 //	runner ─▶ Page.Write ─┐                       state/<kind>/<id>/…
 //	runner ─▶ Page.Write ─┼─▶ Book.Run ─▶ Commit ─▶ each op: if the claim is at this epoch and the fence is unchanged

@@ -1,7 +1,8 @@
-// Package clustertest is for tests of drm's engine; programs are tested with [github.com/drm-cluster/drm/drmtest].
+// Package clustertest runs drm's engine without etcd and in virtual time, for drm's own tests. Programs are tested with
+// [github.com/drm-cluster/drm/drmtest].
 //
-// The package runs a cluster of drm nodes without etcd and in virtual time. It provides an in-memory cluster.Store with
-// fault injection, and the conformance suite that every cluster.Store must pass ([TestStore]).
+// The package provides an in-memory cluster.Store with fault injection, and the conformance suite that every
+// cluster.Store must pass ([TestStore]).
 //
 //	            ┌ Client("a") ─ Network ─┐
 //	node a ─────┤                        ├──── Memory: revisions, leases, history

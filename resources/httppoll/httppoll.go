@@ -1,6 +1,5 @@
-// Package httppoll is for drm's own use; programs run this kind with [github.com/drm-cluster/drm/kinds.Add].
-//
-// The package implements the http_poll kind, which polls an HTTP API and sends new data to a sink.
+// Package httppoll implements the http_poll kind, which polls an HTTP API and sends new data to a sink. Programs run it
+// with [github.com/drm-cluster/drm/kinds.Add].
 //
 //	timer ─▶ request, with ETag and cursor ─▶ page ─▶ items not delivered before ─▶ sink ─▶ record: ETag, cursor, items
 //	  ▲                                        │ next page

@@ -1,7 +1,7 @@
-// Package natsconn is for drm's built-in kinds; programs run those with [github.com/drm-cluster/drm/kinds.Add].
+// Package natsconn maintains connections to external NATS servers, for the built-in kinds and sinks. Programs run those
+// with [github.com/drm-cluster/drm/kinds.Add].
 //
-// The package maintains connections to external NATS servers. A node has one connection for each target, shared by all
-// resources that use it.
+// A node has one connection for each target, shared by all resources that use it.
 //
 //	spec ──▶ Target ──Conns.Open──▶ Conn ──Get, JetStream──▶ client
 //	                     │           ▲

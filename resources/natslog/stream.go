@@ -1,6 +1,5 @@
-// Package natslog is for drm's built-in kinds; programs run those with [github.com/drm-cluster/drm/kinds.Add].
-//
-// The package reads a NATS JetStream stream as the event log of one resource.
+// Package natslog reads a NATS JetStream stream as the event log of one resource, for the built-in kinds. Programs run
+// those with [github.com/drm-cluster/drm/kinds.Add].
 //
 //	publisher ──▶ stream ──▶ durable consumer ──pull──▶ Stream.Next ──▶ caller delivers them
 //	                │              ▲                                        │

@@ -1,6 +1,5 @@
-// Package post is for drm's built-in kinds; programs run those with [github.com/drm-cluster/drm/kinds.Add].
-//
-// The package makes the HTTP requests of resources and sinks to external servers.
+// Package post makes the HTTP requests of the built-in kinds and sinks to external servers. Programs run those with
+// [github.com/drm-cluster/drm/kinds.Add].
 //
 //	spec ──▶ Target ──Clients.Open──▶ Poster.Post: secrets, auth, signature ──▶ net/http ──▶ guard, TLS, proxy ──▶ server
 //	                                      │

@@ -1,6 +1,5 @@
-// Package pull is for drm's built-in kinds; programs run those with [github.com/drm-cluster/drm/kinds.Add].
-//
-// The package polls external HTTP servers while respecting their rate limits. All polling kinds share it.
+// Package pull polls external HTTP servers within their rate limits, for the built-in kinds. Programs run those with
+// [github.com/drm-cluster/drm/kinds.Add].
 //
 //	Loop ─▶ schedule ─▶ the kind's poll ─▶ Loop.Ask: host limit ─▶ conditional request ─▶ unchanged, or body
 //	            ▲                                                          │

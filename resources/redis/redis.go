@@ -1,7 +1,5 @@
-// Package redis is for drm's own use; programs run this kind with [github.com/drm-cluster/drm/kinds.Add].
-//
-// The package implements the resource kind that reads pub/sub channels, a stream or a list from an external Redis
-// server and sends the messages to a sink.
+// Package redis implements the kind that sends the messages of Redis channels, a stream or a list to a sink. Programs
+// run it with [github.com/drm-cluster/drm/kinds.Add].
 //
 //	pubsub, pattern, sharded                                      stream
 //	resource ─┐ subscribes                                        resource: cursor in etcd

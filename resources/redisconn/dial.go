@@ -1,6 +1,5 @@
-// Package redisconn is for drm's built-in kinds; programs run those with [github.com/drm-cluster/drm/kinds.Add].
-//
-// The package connects to Redis servers. The redis kind and the redis sink share it.
+// Package redisconn connects to Redis servers, for the redis kind and the redis sink. Programs run those with
+// [github.com/drm-cluster/drm/kinds.Add].
 //
 //	spec ──▶ Target ──Dialer.Dial──▶ sentinels: find the master ──▶ guard, TCP, TLS, AUTH, SELECT ──▶ Conn
 //

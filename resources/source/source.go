@@ -1,7 +1,8 @@
-// Package source is for drm's own use; programs run this kind with [github.com/drm-cluster/drm/kinds.Add].
+// Package source implements the kind that manages other resources. Programs run it with
+// [github.com/drm-cluster/drm/kinds.Add].
 //
-// The package implements the source kind, which manages other resources. It polls a URL for a list of entries, creates
-// or updates a resource for each, and removes those that are no longer listed.
+// A source polls a URL for a list of entries, creates or updates a resource for each, and removes those that are no
+// longer listed.
 //
 //	url ─▶ entries ─▶ desired set ─┐
 //	                               ├─▶ plan ─▶ edits: put, update, remove, each with its record, under the source's epoch

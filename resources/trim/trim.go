@@ -1,7 +1,7 @@
-// Package trim is for drm's own use; programs run this kind with [github.com/drm-cluster/drm/kinds.Add].
+// Package trim implements the kind that deletes old events and the state of removed resources. Programs run it with
+// [github.com/drm-cluster/drm/kinds.Add].
 //
-// The package implements the kind of resource that deletes old events and the state of removed resources. There is one
-// such resource, trim/topics, which one node holds like any other.
+// There is one such resource, trim/topics, which one node holds like any other.
 //
 //	webhooks: specs, cursors ─▶ consumers ─┐
 //	ageIndex: the age of revisions ────────┼─▶ pass over the log ─▶ delete

@@ -1,6 +1,5 @@
-// Package webhook is for drm's own use; programs run this kind with [github.com/drm-cluster/drm/kinds.Add].
-//
-// The package implements the kind of resource that calls a URL once for each event of some topics.
+// Package webhook implements the kind that calls a URL once for each event of some topics. Programs run it with
+// [github.com/drm-cluster/drm/kinds.Add].
 //
 //	topics ─▶ source ▶ lane ──intent──▶ ledger ──▶ POST ──outcome──▶ lane ──▶ ledger
 //	                   ▲                                             │ waiting, in doubt, dead

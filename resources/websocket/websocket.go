@@ -1,7 +1,5 @@
-// Package websocket is for drm's own use; programs run this kind with [github.com/drm-cluster/drm/kinds.Add].
-//
-// The package implements the resource kind that keeps a WebSocket connection to an external server open and sends the
-// received messages to a sink.
+// Package websocket implements the kind that keeps a WebSocket connection open, and sends its messages to a sink.
+// Programs run it with [github.com/drm-cluster/drm/kinds.Add].
 //
 //	turn ──▶ dial ──▶ handshake ──▶ subscribe ──▶ read … ──▶ closed, silent, too big … ──▶ wait (jitter) ──▶ turn
 //	          │ refused              or resume     │ message                                   ▲

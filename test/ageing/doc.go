@@ -1,8 +1,6 @@
 //go:build linux && e2e
 
-// Package ageing is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package judges the rule that whatever drm stores for a resource or an event has something that deletes it.
+// Package ageing judges the rule that whatever drm stores for a resource or an event has something that deletes it.
 // Customers come, publish, fail and leave in cycles, on one node, with short retentions in place of days.
 //
 //	customers (customer.go), one for each interface (interfaces.go)

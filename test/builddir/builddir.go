@@ -1,6 +1,4 @@
-// Package builddir is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package provides directories in which test packages share the programs that they build.
+// Package builddir provides directories in which test packages share the programs that they build.
 package builddir
 
 import (

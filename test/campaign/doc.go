@@ -1,6 +1,4 @@
-// Package campaign is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package injects every fault that one machine can simulate into a drm cluster, in a seeded random order, and
+// Package campaign injects every fault that one machine can simulate into a drm cluster, in a seeded random order, and
 // checks drm's guarantees from outside.
 //
 // The three etcd members and five nodes are real processes. Each has its own network namespace. A node also has its own

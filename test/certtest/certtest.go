@@ -1,6 +1,4 @@
-// Package certtest is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package creates real certificates for tests, as PEM files that drm can load.
+// Package certtest creates real certificates for tests, as PEM files that drm can load.
 package certtest
 
 import (

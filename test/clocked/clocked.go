@@ -1,7 +1,5 @@
-// Package clocked is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package simulates the context of a process that resumes from a pause: its trust deadline has passed, but no timer
-// has cancelled it yet.
+// Package clocked simulates the context of a process that resumes from a pause: its trust deadline has passed, but no
+// timer has cancelled it yet.
 package clocked
 
 import (

@@ -1,7 +1,5 @@
-// Package conservation is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package checks from outside that drm accounts for every message, under faults of the source, the sink, the node
-// and etcd. The nodes, etcd, Redis and NATS are real.
+// Package conservation checks from outside that drm accounts for every message, under faults of the source, the sink,
+// the node and etcd. The nodes, etcd, Redis and NATS are real.
 //
 // Each fault gets a cluster of its own, the stage. A stage runs many feeds at once, one for each pair of a source and a
 // sink, and every source sends numbered messages:

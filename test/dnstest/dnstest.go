@@ -1,6 +1,4 @@
-// Package dnstest is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package runs a name server on loopback.
+// Package dnstest runs a name server on loopback.
 package dnstest
 
 import (

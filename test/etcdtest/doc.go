@@ -1,6 +1,4 @@
-// Package etcdtest is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package starts real etcd servers for tests.
+// Package etcdtest starts real etcd servers for tests.
 //
 // [Start] runs one member, which takes about 0.1 s and suits most tests. Its election timeout is 500 ms, half of
 // etcd's default, so that a lease of 1 s is granted as requested.

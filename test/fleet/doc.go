@@ -1,8 +1,6 @@
 //go:build linux
 
-// Package fleet is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package runs drm nodes as real processes, for the integration tests and the benchmark. It starts "drm run" or
+// Package fleet runs drm nodes as real processes, for the integration tests and the benchmark. It starts "drm run" or
 // "drm work", finds the worker under each supervisor, kills, freezes and resumes either, and writes to etcd as an
 // operator would.
 //

@@ -1,7 +1,5 @@
-// Package integration is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package tests drm end to end. Real "drm run" processes on a real etcd hold real websocket connections, and are
-// killed, frozen, cut off and restarted. The evidence comes from the server at the other end, package recorder.
+// Package integration tests drm end to end. Real "drm run" processes on a real etcd hold real websocket connections,
+// and are killed, frozen, cut off and restarted. The evidence comes from the server at the other end, package recorder.
 //
 // Every test also checks the common invariants: no resource has two connections, each new connection of a resource has
 // a higher epoch, all resources are held again within a timeout, and no process is left behind. Downtime is only

@@ -1,9 +1,7 @@
 //go:build linux && e2e
 
-// Package isolation is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package judges the invariant that one resource's trouble stays its own. Healthy accounts run on one node, first
-// alone, and then beside ten times as many neighbours that all have the same trouble.
+// Package isolation judges the invariant that one resource's trouble stays its own. Healthy accounts run on one node,
+// first alone, and then beside ten times as many neighbours that all have the same trouble.
 //
 //	scenario: a kind (kinds.go), a trouble (troubles.go), and whether the neighbours use the same hosts
 //	   └─▶ stage (stage.go): a node (nodes.go), providers ─▶ occasions (play.go) ─▶ verdict (judge.go)

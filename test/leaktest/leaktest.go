@@ -1,6 +1,4 @@
-// Package leaktest is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package checks that tests leak no goroutines.
+// Package leaktest checks that tests leak no goroutines.
 package leaktest
 
 import (

@@ -1,6 +1,4 @@
-// Package logintest is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package runs a token endpoint, for tests of what the kinds do when a session ends.
+// Package logintest runs a token endpoint, for tests of what the kinds do when a session ends.
 package logintest
 
 import (

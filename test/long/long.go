@@ -1,6 +1,4 @@
-// Package long is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package controls how much time tests may take.
+// Package long controls how much time tests may take.
 //
 // By default, slow tests are skipped or run fewer rounds. With LONG_TESTS=1, each test runs in full. The build tag e2e
 // is independent of that: it adds the tests that are slow to build or that run many processes.

@@ -1,6 +1,4 @@
-// Package manual is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package lets tests run the examples in docs/ as they are written.
+// Package manual lets tests run the examples in docs/ as they are written.
 package manual
 
 import (

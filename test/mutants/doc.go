@@ -1,6 +1,4 @@
-// Package mutants is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package is drm's mutation test: it breaks one rule of the protocol at a time, and requires that a test fails.
+// Package mutants is drm's mutation test: it breaks one rule of the protocol at a time, and requires that a test fails.
 //
 // Each mutant names a rule, the source text that implements it, a replacement for that text, the test that must then
 // fail, and a pattern for that test's output. Mutants are compiled with "go test -overlay", so the tree is never

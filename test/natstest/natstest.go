@@ -1,9 +1,7 @@
 //go:build e2e
 
-// Package natstest is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package runs real NATS servers with JetStream inside the test process. They listen on 127.0.0.1, store their data
-// in t.TempDir, and stop when the test ends.
+// Package natstest runs real NATS servers with JetStream inside the test process. They listen on 127.0.0.1, store their
+// data in t.TempDir, and stop when the test ends.
 package natstest
 
 import (

@@ -1,6 +1,4 @@
-// Package offered is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package checks that drm stays compatible with the interfaces and the stored data of each release.
+// Package offered checks that drm stays compatible with the interfaces and the stored data of each release.
 //
 // Each release has a directory, named after its commit (see docs/upgrades.md) and listed under "ignore" in go.mod:
 //

@@ -1,8 +1,6 @@
 //go:build linux && e2e
 
-// Package overload is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package judges the invariant that overload slows drm down, and never collapses it. It runs real nodes with
+// Package overload judges the invariant that overload slows drm down, and never collapses it. It runs real nodes with
 // hundreds of accounts, and makes one thing at a time far slower than the work offered.
 //
 //	scenario (scenarios.go): what is slow, and for which kind

@@ -1,6 +1,4 @@
-// Package page is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package tests the web page in Chromium. The tests are skipped if Chromium is not on PATH. They also take the
+// Package page tests the web page in Chromium. The tests are skipped if Chromium is not on PATH. They also take the
 // screenshot of the board for the manual:
 //
 //	go test -tags e2e ./test/page -run WorkerKilled -pictures ../../docs/pictures

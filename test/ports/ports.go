@@ -1,6 +1,4 @@
-// Package ports is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package reserves local ports for tests, so that a stopped server can restart on the same port.
+// Package ports reserves local ports for tests, so that a stopped server can restart on the same port.
 package ports
 
 import (

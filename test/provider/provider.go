@@ -1,6 +1,4 @@
-// Package provider is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package stands in for a company that many accounts connect to, in the overload and isolation tests and the
+// Package provider stands in for a company that many accounts connect to, in the overload and isolation tests and the
 // benchmark. It listens on 127.0.0.1 or in memory, and counts what it sees.
 //
 //	/token         exchanges the refresh token ID.N, which works once, for an access token and ID.N+1

@@ -1,8 +1,6 @@
 //go:build linux
 
-// Package recorder is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package is a websocket server that plays a third-party service and records every connection. The integration
+// Package recorder is a websocket server that plays a third-party service and records every connection. The integration
 // tests and the benchmark judge drm by this record, not by what the nodes report.
 //
 // A connection counts as open while it is open in the kernel. The kernel closes the connections of a killed process

@@ -1,6 +1,4 @@
-// Package redistest is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package runs real Redis servers (Debian's redis-server) for tests and benchmarks.
+// Package redistest runs real Redis servers (Debian's redis-server) for tests and benchmarks.
 package redistest
 
 import (

@@ -1,7 +1,5 @@
-// Package scale is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package measures drm with very many resources and nodes, on three etcd processes. The tests are small by default.
-// docs/internals/figures.md has the results of these commands:
+// Package scale measures drm with very many resources and nodes, on three etcd processes. The tests are small by
+// default. docs/internals/figures.md has the results of these commands:
 //
 //	go test -tags e2e ./test/scale -v -run TestNodeAmongMany -resources 1000000
 //	go test -tags e2e ./test/scale -v -run TestDeathOfALargeNode -resources 100000 -dead 100000 -ttl 8s

@@ -1,6 +1,4 @@
-// Package servertest is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package runs third-party servers, such as nginx, as child processes of a test.
+// Package servertest runs third-party servers, such as nginx, as child processes of a test.
 //
 // A server needs no privileges and keeps its files in a temporary directory. It stops when the test ends, and also when
 // the test process is killed.

@@ -1,6 +1,4 @@
-// Package spectest is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package gives tests specs that have every field, and checks them and the manual against the types that parse
+// Package spectest gives tests specs that have every field, and checks them and the manual against the types that parse
 // them.
 package spectest
 

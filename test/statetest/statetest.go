@@ -1,6 +1,4 @@
-// Package statetest is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package provides a state.Book on a real etcd for the tests of resources.
+// Package statetest provides a state.Book on a real etcd for the tests of resources.
 package statetest
 
 import (

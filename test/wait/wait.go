@@ -1,6 +1,4 @@
-// Package wait is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
-//
-// The package polls conditions that announce no change, such as a file, an HTTP response or the state of another
+// Package wait polls conditions that announce no change, such as a file, an HTTP response or the state of another
 // process. Where there is an event to wait for, a test waits for that instead.
 package wait
 
