@@ -5,10 +5,8 @@ package main
 import (
 	"bytes"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -21,37 +19,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-const backendToken = "token-of-the-backend"
-
 func nestLists(depth int) string { return strings.Repeat("[", depth) + strings.Repeat("]", depth) }
-
-// writeTempFile returns the path of a new file with the given content.
-func writeTempFile(t *testing.T, name, content string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), name)
-	writeFile(t, path, content)
-	return path
-}
-
-// callAPI sends a request with backendToken to the first node, and returns the status and the body.
-func (s *testCluster) callAPI(method, path, body string) (int, string) {
-	s.t.Helper()
-	request, err := http.NewRequestWithContext(s.ctx, method, "http://"+s.Nodes()[0].Address+path, strings.NewReader(body))
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	request.Header = http.Header{"Authorization": {"Bearer " + backendToken}, "Content-Type": {"application/json"}}
-	answer, err := http.DefaultClient.Do(request)
-	if err != nil {
-		s.t.Fatalf("%s %s: %v\n%s", method, path, err, s.Nodes()[0].Tail())
-	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	return answer.StatusCode, string(text)
-}
 
 // Every interface accepts a spec of the greatest size and depth, which etcd stores, and rejects the next larger one.
 func TestInterfacesShareTheLimitsOfSpecs(t *testing.T) {

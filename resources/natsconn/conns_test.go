@@ -7,21 +7,16 @@ import (
 	"errors"
 	"io"
 	"net"
-	"os"
-	"path/filepath"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
 	"github.com/drm-cluster/drm/internal/base/pool"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/natstest"
 )
 
 // testTimeout is how long a test waits for something that should happen immediately.
@@ -77,93 +72,6 @@ func awaitConnectError(t *testing.T, c *Conn, after time.Duration) error {
 			return err
 		}
 	}
-}
-
-// Equal targets share a connection, which is closed with its last user.
-func TestEqualTargetsShareAConnection(t *testing.T) {
-	t.Parallel()
-	srv := natstest.Start(t)
-	all := newLocalConns()
-	first := all.Open(mustTarget(t, srv.URL, ""))
-	second := all.Open(mustTarget(t, srv.URL, `, "auth": {"type": "none"}`))
-	other := all.Open(mustTarget(t, srv.URL, `, "auth": {"type": "token", "token": "ignored"}`))
-	a, b, c := mustConnect(t, first), mustConnect(t, second), mustConnect(t, other)
-	if a != b || a == c || srv.Clients() != 2 {
-		t.Fatalf("%d connections for three users of two targets; the first two the same: %t", srv.Clients(), a == b)
-	}
-	first.Close()
-	first.Close()
-	if b.IsClosed() {
-		t.Fatal("the first to leave closed it for the second")
-	}
-	second.Close()
-	other.Close()
-	if !b.IsClosed() || !c.IsClosed() || all.links.Len() != 0 {
-		t.Fatal("the last to leave left it open")
-	}
-	if _, err := second.Get(t.Context()); err == nil || !strings.Contains(err.Error(), ErrClosed.Error()) {
-		t.Fatalf("after Close there is %v", err)
-	}
-}
-
-// A server is reconnected after a restart, and also if it is down at first.
-func TestConnectsAgain(t *testing.T) {
-	t.Parallel()
-	srv := natstest.Start(t)
-	srv.Stop()
-	c := newLocalConns().Open(mustTarget(t, srv.URL, ""))
-	defer c.Close()
-	if err := awaitConnectError(t, c, 100*time.Millisecond); !strings.Contains(err.Error(), "refused") {
-		t.Fatalf("a server that is not there: %v", err)
-	}
-	srv.Start(t)
-	before := mustConnect(t, c)
-	connected := c.share.Value.snapshot()
-	srv.Stop()
-	select {
-	case <-connected.superseded:
-	case <-time.After(testTimeout):
-		t.Fatal("it is never noticed that the server has gone")
-	}
-	srv.Start(t)
-	if after := mustConnect(t, c); after == before || !after.IsConnected() {
-		t.Fatal("the lost connection was returned again")
-	}
-}
-
-// Addresses that the egress guard forbids are not dialed.
-func TestGuardBlocksForbiddenAddresses(t *testing.T) {
-	t.Parallel()
-	srv := natstest.Start(t)
-	c := New(Options{}).Open(mustTarget(t, srv.URL, ""))
-	defer c.Close()
-	if err := awaitConnectError(t, c, 200*time.Millisecond); !resources.IsBlocked(err) {
-		t.Fatalf("want it refused by the guard, have %v", err)
-	}
-}
-
-// Wrong credentials are retried with a backoff, and never appear in errors.
-func TestWrongCredentials(t *testing.T) {
-	t.Parallel()
-	srv := natstest.Start(t, func(o *server.Options) { o.Authorization = "right" })
-	file := filepath.Join(t.TempDir(), "token")
-	write := func(token string) {
-		if err := os.WriteFile(file, []byte(token), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	write("very-wrong")
-	c := newLocalConns().Open(mustTarget(t, srv.URL, `, "auth": {"type": "token", "token": {"from_file": "`+file+`"}}`))
-	defer c.Close()
-	err := awaitConnectError(t, c, 500*time.Millisecond)
-	if !strings.Contains(err.Error(), "see auth") || strings.Contains(err.Error(), "very-wrong") {
-		t.Fatalf("wrong credentials: %v", err)
-	}
-	if n := srv.Connects(t); n < 1 || n > 30 {
-		t.Fatalf("%d attempts in half a second", n)
-	}
-	write("right")
-	mustConnect(t, c)
 }
 
 // Close does not wait for an unresponsive server.

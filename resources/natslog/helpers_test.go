@@ -18,11 +18,6 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-func TestMain(m *testing.M) {
-	long.SetParallelism(8)
-	m.Run()
-}
-
 // testTimeout is how long a test waits for something that should happen immediately.
 var testTimeout = long.Timeout()
 

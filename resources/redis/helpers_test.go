@@ -13,22 +13,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gomodule/redigo/redis"
-
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/resources/redisconn"
 	"github.com/drm-cluster/drm/sink"
 	"github.com/drm-cluster/drm/state"
-	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/leaktest"
 	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/redistest"
-	"github.com/drm-cluster/drm/test/statetest"
 )
 
 // testTimeout is how long a test waits for something that should happen immediately.
@@ -261,76 +255,10 @@ func (c *counts) of(from map[string]int, key string) int {
 	return from[key]
 }
 
-// streamFixture is a Redis server, an etcd and a node with a state book.
-type streamFixture struct {
-	*redistest.Server
-	t           *testing.T
-	store       *lease.Store
-	node        *node
-	extraFields string // added to each spec
-}
-
-func newStreamFixture(t *testing.T, args ...string) *streamFixture {
-	t.Helper()
-	s := redistest.Start(t, args...)
-	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints(), FreshEvery: 50 * time.Millisecond, RequestTimeout: 30 * time.Second})
-	return &streamFixture{Server: s, t: t, store: store, node: newNode(t, book)}
-}
-
-// newClaim writes a claim with a new epoch to etcd, and returns an option that runs a resource under it.
-func (w *streamFixture) newClaim(id string) func(context.Context, *cluster.Claim) context.Context {
-	w.t.Helper()
-	epoch := statetest.Put(w.t, w.store, cluster.ClaimPath(cluster.Key{Kind: Kind, ID: id}), `{"node":"n1"}`)
-	return func(ctx context.Context, c *cluster.Claim) context.Context {
-		c.Epoch, c.Change = epoch, cluster.ChangeHandOff
-		return ctx
-	}
-}
-
-// runStream runs a resource in mode stream.
-func (w *streamFixture) runStream(fields string, change ...func(context.Context, *cluster.Claim) context.Context) *testRun {
-	w.t.Helper()
-	if !strings.Contains(fields, "block") {
-		fields += `, "block": "100ms"`
-	}
-	spec := `{"url": "` + w.URL() + `", "mode": "stream", "stream": {"key": "s"` + fields + `}, ` + fastReconnect + w.extraFields + `}`
-	return w.node.hold("tail", spec, append(change, w.newClaim("tail"))...)
-}
-
-func (w *streamFixture) add(id, value string) string {
-	w.t.Helper()
-	added, err := redis.String(w.Do("XADD", "s", id, "v", value), nil)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	return added
-}
-
 // expectEntry checks that the next event is the given entry.
 func (h *testRun) expectEntry(id, value string) {
 	h.t.Helper()
 	if e := h.nextEvent(); e["id"] != id || e["subject"] != "s" || fmt.Sprint(e["data"]) != "map[v:"+value+"]" {
 		h.t.Errorf("got %v, want entry %s with %s", e, id, value)
 	}
-}
-
-// awaitCursor waits until the stored cursor is at id.
-func (w *streamFixture) awaitCursor(id string) {
-	w.t.Helper()
-	w.WaitFor("write the cursor", func() bool {
-		records, err := state.Load(w.t.Context(), w.store, cluster.Key{Kind: Kind, ID: "tail"})
-		if err != nil {
-			w.t.Fatal(err)
-		}
-		return len(records) == 1 && strings.HasPrefix(string(records[0].Value), `{"key":"s","id":"`+id+`",`)
-	})
-}
-
-// awaitBlockedRead waits until the resource is blocked in XREAD or BLMOVE.
-func (w *streamFixture) awaitBlockedRead() {
-	w.t.Helper()
-	w.WaitFor("have a reading wait", func() bool {
-		info, err := redis.String(w.Do("INFO", "clients"), nil)
-		return err == nil && strings.Contains(info, "blocked_clients:1\r")
-	})
 }

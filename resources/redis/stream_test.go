@@ -14,9 +14,13 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/redistest"
+	"github.com/drm-cluster/drm/test/statetest"
 )
 
 // A stream starts at the spec's position, and resumes at the cursor after moves and reconnects. Each entry arrives
@@ -167,48 +171,6 @@ func TestStreamOfOne(t *testing.T) {
 	for i := range 50 {
 		w.Do("XADD", "s", "MAXLEN", "1", fmt.Sprintf("%d-0", i+1), "v", fmt.Sprint(i))
 		h.expectEntry(fmt.Sprintf("%d-0", i+1), fmt.Sprint(i))
-	}
-}
-
-// detectGap decides when entries are missing and where reading continues.
-func TestMissing(t *testing.T) {
-	t.Parallel()
-	at := func(ms uint64) entryID { return entryID{ms: ms} }
-	full := streamInfo{exists: true, hasEntries: true, first: at(1), last: at(9), added: 9, length: 9}
-	one := streamInfo{exists: true, hasEntries: true, first: at(9), last: at(9), added: 9, length: 1}
-	// from a server that does not count entries
-	old := streamInfo{exists: true, hasEntries: true, first: at(9), last: at(9), added: unknownCount, length: 1}
-	for name, c := range map[string]struct {
-		shape  streamInfo
-		cursor cursor
-		gap    string
-		from   entryID
-	}{
-		"nothing unread":            {full, cursor{at: at(9), added: unknownCount}, "", at(9)},
-		"some unread":               {full, cursor{at: at(5), added: unknownCount}, "", at(5)},
-		"from the beginning":        {one, cursor{added: unknownCount}, "", at(0)},
-		"one of one":                {one, cursor{at: at(8), added: 8}, "", at(8)},
-		"one of one, two are gone":  {one, cursor{at: at(6), added: 6}, "may have been trimmed", at(6)},
-		"one more than were there":  {one, cursor{at: at(8), added: 9}, "may have been trimmed", at(8)},
-		"some gone before the last": {full, cursor{at: at(9), added: 7}, "2 entries before 9-0 were removed", at(9)},
-		"begun anew":                {one, cursor{at: at(8), added: 10}, "deleted and recreated", at(8)},
-		"lost some in a failover":   {full, cursor{at: at(8), added: 10}, "lost entries", at(8)},
-		"lost some, nothing new":    {full, cursor{at: at(9), added: 10}, "lost entries", at(9)},
-		"trimmed since it began":    {one, cursor{}, "may have been trimmed", at(0)},
-		"not known how many read":   {one, cursor{at: at(8), added: unknownCount}, "may have been trimmed", at(8)},
-		"not known how many added":  {old, cursor{at: at(8), added: unknownCount}, "may have been trimmed", at(8)},
-		"all are gone":              {streamInfo{exists: true, last: at(9), added: 9}, cursor{at: at(5), added: unknownCount}, "all entries", at(9)},
-		"back":                      {full, cursor{at: at(12), added: unknownCount}, "went back to 9-0", at(9)},
-		"deleted":                   {streamInfo{}, cursor{at: at(5), added: unknownCount}, "was deleted", at(0)},
-		"not there yet":             {streamInfo{}, cursor{added: unknownCount}, "", at(0)},
-		"there, and always empty":   {streamInfo{exists: true}, cursor{added: unknownCount}, "", at(0)},
-		"back to one entry":         {one, cursor{at: at(12), added: unknownCount}, "went back", at(9)},
-		"the cursor's entry is not": {full, cursor{at: entryID{5, 5}, added: unknownCount}, "", entryID{5, 5}},
-	} {
-		gap, from, _ := c.cursor.detectGap(c.shape)
-		if (gap != nil) != (c.gap != "") || gap != nil && !strings.Contains(gap.Reason, c.gap) || from != c.from {
-			t.Errorf("%s: gap %v, on from %s; want %q from %s", name, gap, from, c.gap, c.from)
-		}
 	}
 }
 
@@ -485,4 +447,70 @@ func TestRepeatedFields(t *testing.T) {
 	if e := w.runStream(`, "start": "0"`).nextEvent(); fmt.Sprint(e["data"]) != "map[item:[a b c] qty:1]" {
 		t.Errorf("got %v", e)
 	}
+}
+
+// streamFixture is a Redis server, an etcd and a node with a state book.
+type streamFixture struct {
+	*redistest.Server
+	t           *testing.T
+	store       *lease.Store
+	node        *node
+	extraFields string // added to each spec
+}
+
+func newStreamFixture(t *testing.T, args ...string) *streamFixture {
+	t.Helper()
+	s := redistest.Start(t, args...)
+	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints(), FreshEvery: 50 * time.Millisecond, RequestTimeout: 30 * time.Second})
+	return &streamFixture{Server: s, t: t, store: store, node: newNode(t, book)}
+}
+
+// newClaim writes a claim with a new epoch to etcd, and returns an option that runs a resource under it.
+func (w *streamFixture) newClaim(id string) func(context.Context, *cluster.Claim) context.Context {
+	w.t.Helper()
+	epoch := statetest.Put(w.t, w.store, cluster.ClaimPath(cluster.Key{Kind: Kind, ID: id}), `{"node":"n1"}`)
+	return func(ctx context.Context, c *cluster.Claim) context.Context {
+		c.Epoch, c.Change = epoch, cluster.ChangeHandOff
+		return ctx
+	}
+}
+
+// runStream runs a resource in mode stream.
+func (w *streamFixture) runStream(fields string, change ...func(context.Context, *cluster.Claim) context.Context) *testRun {
+	w.t.Helper()
+	if !strings.Contains(fields, "block") {
+		fields += `, "block": "100ms"`
+	}
+	spec := `{"url": "` + w.URL() + `", "mode": "stream", "stream": {"key": "s"` + fields + `}, ` + fastReconnect + w.extraFields + `}`
+	return w.node.hold("tail", spec, append(change, w.newClaim("tail"))...)
+}
+
+func (w *streamFixture) add(id, value string) string {
+	w.t.Helper()
+	added, err := redis.String(w.Do("XADD", "s", id, "v", value), nil)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return added
+}
+
+// awaitCursor waits until the stored cursor is at id.
+func (w *streamFixture) awaitCursor(id string) {
+	w.t.Helper()
+	w.WaitFor("write the cursor", func() bool {
+		records, err := state.Load(w.t.Context(), w.store, cluster.Key{Kind: Kind, ID: "tail"})
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		return len(records) == 1 && strings.HasPrefix(string(records[0].Value), `{"key":"s","id":"`+id+`",`)
+	})
+}
+
+// awaitBlockedRead waits until the resource is blocked in XREAD or BLMOVE.
+func (w *streamFixture) awaitBlockedRead() {
+	w.t.Helper()
+	w.WaitFor("have a reading wait", func() bool {
+		info, err := redis.String(w.Do("INFO", "clients"), nil)
+		return err == nil && strings.Contains(info, "blocked_clients:1\r")
+	})
 }

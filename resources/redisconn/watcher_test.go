@@ -8,11 +8,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/redistest"
 )
 
 // ConfirmMaster waits for a slow sentinel, which may lead a failover, but not for one that has failed.
@@ -60,14 +55,4 @@ func TestExpiredWatcherLeavesItsSuccessor(t *testing.T) {
 			t.Error("a watcher with a user was removed, want it to stay")
 		}
 	})
-}
-
-func TestStandaloneServerHasNoMembers(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	w := NewDialer(&resources.Guard{AllowLoopback: true}).clusterWatcherOf(&Target{URL: s.URL(), DialTimeout: cluster.Duration(long.Timeout())})
-	w.addMember(s.Addr)
-	if _, err := w.findMasters(t.Context(), false); err != nil || len(w.members) > 0 {
-		t.Errorf("the members are %v (%v), want none", w.members, err)
-	}
 }

@@ -80,30 +80,3 @@ func TestAWaitingEventThatIsGoneIsNoFailureOfTheReceiver(t *testing.T) {
 	}
 	_ = h.awaitState(stateMissed)
 }
-
-func TestAStreamsDeadLetterThatIsGoneIsNotReplayed(t *testing.T) {
-	s := newStreamFixture(t)
-	s.publish("a")
-	end, _ := s.run(newReceiver(t, respondStatus(http.StatusBadRequest)).URL, `, "start": "oldest", "retry": {"on_status": ["503"]}`)
-	defer end()
-	s.awaitState(stateFailing)
-	stream, err := s.js.Stream(s.ctx, "ORDERS")
-	if err == nil {
-		err = stream.Purge(s.ctx)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	o := NewOperator(s.store)
-	p := &Plan{id: "w", asks: []Ask{{Do: Replay, All: Dead}}}
-	if n, err := o.Carry(s.ctx, p); n != 0 || p.Gone != 1 || err != nil {
-		t.Errorf("replayed %d events, and %d are gone (%v); want none, one that is gone, and no error", n, p.Gone, err)
-	}
-	f, err := o.Find(s.ctx, "w", "a")
-	if err != nil || f.State != Dead || !f.Gone {
-		t.Errorf("the event is %+v (%v); want a dead letter that is gone", f, err)
-	}
-	if _, err := o.Carry(s.ctx, &Plan{id: "w", asks: []Ask{{Do: Replay, Event: f.Event}}}); !errors.Is(err, ErrRefused) {
-		t.Errorf("the replay by name returned %v; want a refusal", err)
-	}
-}

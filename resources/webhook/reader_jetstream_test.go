@@ -20,6 +20,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
@@ -465,5 +466,80 @@ func TestStreamThatHasLostItsEnd(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestAStreamsDeadLetterThatIsGoneIsNotReplayed(t *testing.T) {
+	s := newStreamFixture(t)
+	s.publish("a")
+	end, _ := s.run(newReceiver(t, respondStatus(http.StatusBadRequest)).URL, `, "start": "oldest", "retry": {"on_status": ["503"]}`)
+	defer end()
+	s.awaitState(stateFailing)
+	stream, err := s.js.Stream(s.ctx, "ORDERS")
+	if err == nil {
+		err = stream.Purge(s.ctx)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	o := NewOperator(s.store)
+	p := &Plan{id: "w", asks: []Ask{{Do: Replay, All: Dead}}}
+	if n, err := o.Carry(s.ctx, p); n != 0 || p.Gone != 1 || err != nil {
+		t.Errorf("replayed %d events, and %d are gone (%v); want none, one that is gone, and no error", n, p.Gone, err)
+	}
+	f, err := o.Find(s.ctx, "w", "a")
+	if err != nil || f.State != Dead || !f.Gone {
+		t.Errorf("the event is %+v (%v); want a dead letter that is gone", f, err)
+	}
+	if _, err := o.Carry(s.ctx, &Plan{id: "w", asks: []Ask{{Do: Replay, Event: f.Event}}}); !errors.Is(err, ErrRefused) {
+		t.Errorf("the replay by name returned %v; want a refusal", err)
+	}
+}
+
+func TestAStreamIsDeliveredWithinAnyBudget(t *testing.T) {
+	for _, size := range []int64{0, 2000} {
+		t.Run(fmt.Sprint(size), func(t *testing.T) {
+			s, budget := newStreamFixture(t), footprint.NewBudget(size)
+			s.runner.memory = []*footprint.Budget{budget}
+			for i := range 40 {
+				s.publish(eventID(i))
+			}
+			rec := newReceiver(t, func(_ http.ResponseWriter, req *http.Request) {
+				if free := budget.FindFree(); free < 0 {
+					t.Errorf("the reserve is exceeded by %d bytes; want 0", -free)
+				}
+				s.recordPost(req)
+			})
+			end, _ := s.run(rec.URL, `, "start": "oldest"`)
+			got := len(s.awaitPosts(40))
+			if end(); got != 40 || budget.Used() != 0 {
+				t.Errorf("%d events arrived, and %d bytes stay charged; want 40 and 0", got, budget.Used())
+			}
+		})
+	}
+}
+
+// After an edit of the subjects, neither a waiting message nor one that the consumer delivers again is sent. The two
+// subjects map to the same topic.
+func TestOtherSubjectsAreWithheld(t *testing.T) {
+	t.Parallel()
+	s := newStreamFixture(t)
+	for _, id := range []string{"waiting", "queued"} {
+		if _, err := s.js.Publish(s.ctx, "orders.ä", []byte("{}"), jetstream.WithMsgID(id)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const fields = `, "start": "oldest", "ordering": "strict", "retry": {"schedule": ["1h"]}`
+	s.setSource(s.nats.URL, `"stream": "ORDERS", "subjects": ["orders.ä"]`)
+	end, _ := s.run(newReceiver(t, respondStatus(http.StatusConflict)).URL, fields)
+	s.awaitLedger("one waiting", 2, func(l ledger) bool { return len(l.entries[waitingDir]) == 1 })
+	end()
+	s.specRev++
+	s.setSource(s.nats.URL, `"stream": "ORDERS", "subjects": ["orders.ö"]`)
+	rec := newReceiver(t, respondStatus(http.StatusOK))
+	s.run(rec.URL, fields)
+	l := s.awaitLedger("none waiting", 0, func(l ledger) bool { return len(l.entries[waitingDir]) == 0 })
+	if len(rec.counts()) != 0 || len(l.entries[deadDir]) != 1 {
+		t.Errorf("want no request and one dead letter, got %v and %v", rec.counts(), l.entries)
 	}
 }

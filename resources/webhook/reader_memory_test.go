@@ -3,7 +3,6 @@
 package webhook
 
 import (
-	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -41,29 +40,6 @@ func TestHangingWebhooksGiveUpTheirMemory(t *testing.T) {
 	close(answer)
 	r.awaitSettled("hanging", count-1)
 	expectSent(t, hanging, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11)
-}
-
-func TestAStreamIsDeliveredWithinAnyBudget(t *testing.T) {
-	for _, size := range []int64{0, 2000} {
-		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			s, budget := newStreamFixture(t), footprint.NewBudget(size)
-			s.runner.memory = []*footprint.Budget{budget}
-			for i := range 40 {
-				s.publish(eventID(i))
-			}
-			rec := newReceiver(t, func(_ http.ResponseWriter, req *http.Request) {
-				if free := budget.FindFree(); free < 0 {
-					t.Errorf("the reserve is exceeded by %d bytes; want 0", -free)
-				}
-				s.recordPost(req)
-			})
-			end, _ := s.run(rec.URL, `, "start": "oldest"`)
-			got := len(s.awaitPosts(40))
-			if end(); got != 40 || budget.Used() != 0 {
-				t.Errorf("%d events arrived, and %d bytes stay charged; want 40 and 0", got, budget.Used())
-			}
-		})
-	}
 }
 
 // A hanging webhook of large events keeps to its share, and leaves room for the parallel requests of small ones.

@@ -13,8 +13,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/state"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -224,30 +222,5 @@ func TestOlderEntriesKeepTheirClockFilter(t *testing.T) {
 		if _, err := s.readSelected(t.Context(), get, l.findCandidate(e.Ref())); errors.Is(err, errWithheld) != test.isWithheld {
 			t.Errorf("%+v: got %v", test, err)
 		}
-	}
-}
-
-// After an edit of the subjects, neither a waiting message nor one that the consumer delivers again is sent. The two
-// subjects map to the same topic.
-func TestOtherSubjectsAreWithheld(t *testing.T) {
-	t.Parallel()
-	s := newStreamFixture(t)
-	for _, id := range []string{"waiting", "queued"} {
-		if _, err := s.js.Publish(s.ctx, "orders.ä", []byte("{}"), jetstream.WithMsgID(id)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	const fields = `, "start": "oldest", "ordering": "strict", "retry": {"schedule": ["1h"]}`
-	s.setSource(s.nats.URL, `"stream": "ORDERS", "subjects": ["orders.ä"]`)
-	end, _ := s.run(newReceiver(t, respondStatus(http.StatusConflict)).URL, fields)
-	s.awaitLedger("one waiting", 2, func(l ledger) bool { return len(l.entries[waitingDir]) == 1 })
-	end()
-	s.specRev++
-	s.setSource(s.nats.URL, `"stream": "ORDERS", "subjects": ["orders.ö"]`)
-	rec := newReceiver(t, respondStatus(http.StatusOK))
-	s.run(rec.URL, fields)
-	l := s.awaitLedger("none waiting", 0, func(l ledger) bool { return len(l.entries[waitingDir]) == 0 })
-	if len(rec.counts()) != 0 || len(l.entries[deadDir]) != 1 {
-		t.Errorf("want no request and one dead letter, got %v and %v", rec.counts(), l.entries)
 	}
 }

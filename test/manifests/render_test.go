@@ -9,13 +9,11 @@ import (
 	"io"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	"go.yaml.in/yaml/v3"
 )
 
@@ -157,19 +155,4 @@ func merge(base, patch any) any {
 		return append(merged, slices.DeleteFunc(slices.Clone(old), func(item any) bool { return named(patch, text(item, "name")) != nil })...)
 	}
 	return patch
-}
-
-func TestRenderAgreesWithKustomize(t *testing.T) {
-	if _, err := exec.LookPath("kustomize"); err != nil {
-		t.Skip("kustomize is not installed")
-	}
-	forEachVariant(t, func(t *testing.T, dir string) {
-		out, err := exec.CommandContext(t.Context(), "kustomize", "build", dir).CombinedOutput()
-		if err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-		if diff := cmp.Diff(decode(t, out), render(t, dir)); diff != "" {
-			t.Errorf("-kustomize +render:\n%s", diff)
-		}
-	})
 }

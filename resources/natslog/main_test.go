@@ -1,0 +1,14 @@
+//go:build e2e
+
+package natslog
+
+import (
+	"testing"
+
+	"github.com/drm-cluster/drm/test/long"
+)
+
+func TestMain(m *testing.M) {
+	long.SetParallelism(8)
+	m.Run()
+}
