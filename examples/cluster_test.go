@@ -1,5 +1,3 @@
-//go:build e2e
-
 // Package examples_test runs the specs in this directory against servers that imitate the real services, and moves each
 // resource to another node. It also runs the specs in the manual.
 package examples_test

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package main
 
 import (
@@ -21,7 +19,7 @@ import (
 	"github.com/drm-cluster/drm/test/wait"
 )
 
-// The transcripts in docs/operations.md and testdata/operations.txt match the real output. go test -tags e2e ./cmd/drm
+// The transcripts in docs/operations.md and testdata/operations.txt match the real output. go test ./cmd/drm
 // -run TestOperations -update regenerates both.
 func TestOperations(t *testing.T) {
 	long.SkipUnlessLong(t)
@@ -86,7 +84,7 @@ func (f *transcript) check(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if f.is != f.want {
-		t.Errorf("%s differs from the output; to update it, run: go test -tags e2e ./cmd/drm -run TestOperations -update\n%s", f.path, f.want)
+		t.Errorf("%s differs from the output; to update it, run: go test ./cmd/drm -run TestOperations -update\n%s", f.path, f.want)
 	}
 }
 

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package main
 
 import (
@@ -17,7 +15,7 @@ import (
 
 var update = flag.Bool("update", false, "update the files that TestDocs checks")
 
-// docs/reference/commands.md lists every command. go test -tags e2e ./cmd/drm -run TestDocs -update regenerates the
+// docs/reference/commands.md lists every command. go test ./cmd/drm -run TestDocs -update regenerates the
 // section between the markers.
 func TestDocs(t *testing.T) {
 	const path = "../../docs/reference/commands.md"
@@ -33,7 +31,7 @@ func TestDocs(t *testing.T) {
 		return
 	}
 	if string(text) != want {
-		t.Errorf("%s is out of date; run: go test -tags e2e ./cmd/drm -run TestDocs -update", path)
+		t.Errorf("%s is out of date; run: go test ./cmd/drm -run TestDocs -update", path)
 	}
 }
 

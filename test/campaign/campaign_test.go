@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -26,30 +25,9 @@ var (
 	brokenFlag   = flag.Bool("campaign.broken", false, "build drm with one rule broken at a time, and require that a check notices")
 	ordinaryFlag = flag.String("campaign.ordinary", "", "run the ordinary events: exact (sequentially, at the default TTL) or quick (in parallel, at twice the TTL)")
 	stallFlag    = flag.Bool("campaign.stall", false, "stall etcd's disks and leave them slow; it needs the machine to itself")
-	writeFlag    = flag.Bool("campaign.write", false, "write docs/internals/faults.md")
 	onlyFlag     = flag.String("campaign.only", "", "inject only these faults, separated by commas")
 	seedFlag     = flag.Uint64("campaign.seed", 0, "seed of the schedule; 0: a fixed seed for the short forms, a random one otherwise")
 )
-
-func TestMain(m *testing.M) {
-	if code, ran := runInNetNamespace(); ran {
-		os.Exit(code)
-	}
-	long.SetParallelism(4)
-	os.Exit(m.Run())
-}
-
-// A machine without cgroups v1 passes the strict form, unless slow disks are selected by name.
-func TestSlowDisksAreOptional(t *testing.T) {
-	c := &campaign{t: t, checker: newChecker(), network: &network{}}
-	if got, want := len(c.availableFaults()), len(allFaults())-1; got != want || len(c.violations) > 0 {
-		t.Errorf("got %d faults and the violations %v, want %d and none", got, c.violations, want)
-	}
-	c.only = []string{"etcd's disks slow"}
-	if c.availableFaults(); len(c.violations) != 1 {
-		t.Errorf("got the violations %v, want one for the selected fault", c.violations)
-	}
-}
 
 func TestCampaign(t *testing.T) {
 	s := config{seed: *seedFlag, duration: *durationFlag, losses: *lossesFlag, ttl: ttl, lenient: *lenientFlag}
@@ -205,26 +183,5 @@ func TestBrokenBuildsAreNoticed(t *testing.T) {
 			}
 			t.Errorf("%s: not noticed when %s; noticed instead: %v\n%s", b.check, b.broken, c.allViolations(), c.reproHint())
 		})
-	}
-}
-
-// docs/internals/faults.md matches the tables in this package.
-func TestFaultsAreDocumented(t *testing.T) {
-	root, err := fleet.Root()
-	if err != nil {
-		t.Fatal(err)
-	}
-	path := filepath.Join(root, "docs", "internals", "faults.md")
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := faultsPage()
-	if *writeFlag {
-		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	} else if string(text) != want {
-		t.Errorf("%s does not match the tables; run: go test -tags e2e ./test/campaign -run Documented -campaign.write", path)
 	}
 }

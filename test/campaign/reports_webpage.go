@@ -1,4 +1,4 @@
-//go:build linux && e2e
+//go:build linux
 
 package campaign
 
@@ -9,18 +9,13 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
-	"os/exec"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
-	"github.com/chromedp/chromedp"
-
-	"github.com/drm-cluster/drm/test/browser"
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
@@ -37,25 +32,18 @@ type openWebPage struct {
 
 // openWebPage starts the proxy and the browser, if the machine has one.
 func (c *campaign) openWebPage() {
-	if browser.Find() == "" {
+	if !hasBrowser() {
 		c.logf("NO CHROMIUM ON PATH, so the page is not compared")
 		return
 	}
 	c.webPage = &openWebPage{disconnect: func() {}}
 	c.steerWebPage(nil)
 	url := c.serveHTTP("127.0.0.1", c.webPage)
-	c.webPage.tab = browser.Start(c.t, func(any) {}, chromedp.ModifyCmdFunc(lowerPriority))
-	c.must(chromedp.Do(c.webPage.tab, chromedp.EmulateViewport(1400, 900), chromedp.Navigate(url)))
-	isLive, err := browser.Evaluate[bool](c.webPage.tab, `document.documentElement.classList.contains('live')`)
+	c.webPage.tab = c.openTab(url)
+	isLive, err := evaluate[bool](c.webPage.tab, `document.documentElement.classList.contains('live')`)
 	if c.must(err); !isLive {
 		c.t.Fatal("the browser has not loaded the page's scripts")
 	}
-}
-
-// lowerPriority makes the browser yield to the nodes, which are fenced if they get too little CPU time.
-func lowerPriority(cmd *exec.Cmd) {
-	nice := exec.Command("nice", append([]string{"-n", "19", cmd.Path}, cmd.Args[1:]...)...)
-	cmd.Path, cmd.Args, cmd.SysProcAttr = nice.Path, nice.Args, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }
 
 // ServeHTTP forwards a request to the backend. A failure closes the connection, as a node's failure would.
@@ -135,7 +123,7 @@ func (c *campaign) compareWebPage(t *truth) error {
 	if !c.steerWebPage(nil) {
 		return nil
 	}
-	webPage, err := browser.Evaluate[webPageContent](c.webPage.tab, readWebPageScript)
+	webPage, err := evaluate[webPageContent](c.webPage.tab, readWebPageScript)
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ package conservation
 
 import (
 	"flag"
-	"os"
 	"regexp"
 	"slices"
 	"testing"
@@ -18,11 +17,6 @@ var (
 	pairsFlag = flag.String("conservation.pairs", "", "play the pairs whose name, SOURCE-SINK, matches this regular expression")
 	seedFlag  = flag.Uint64("conservation.seed", 1, "seed of the sample, and of the faults that overlap")
 )
-
-func TestMain(m *testing.M) {
-	long.SetParallelism(4)
-	os.Exit(m.Run())
-}
 
 // Every message is accounted for under every fault. -run Conservation/FAULT selects faults.
 func TestConservation(t *testing.T) {

@@ -1,4 +1,4 @@
-//go:build linux && e2e
+//go:build linux
 
 package conservation
 
@@ -85,17 +85,6 @@ func failLargeBatches(s *stage) {
 func failOnBadMessages(s *stage) {
 	s.crashSinksOn(hasBadMessage)
 	sendBadMessages(s, []int{1, 0, 0, 1, 0, 0}, func(*feed) int { return 1 })
-}
-
-// denyPublishing takes the permission from all feeds of a plain NATS connection.
-func denyPublishing(s *stage) {
-	for _, k := range s.sinks {
-		n := k.(*plainNATSSink)
-		n.denySubjects(s.t, "out.>")
-		s.sendPaced(outageMessages)
-		s.awaitStatus("the violation in last_error", func(_ *feed, got status) bool { return strings.Contains(got.LastError, "Permissions Violation") })
-		n.denySubjects(s.t, "none")
-	}
 }
 
 // giveUpEarly makes an attempt time out during the outage, and a sink with dead letters use them.

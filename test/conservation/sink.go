@@ -1,4 +1,4 @@
-//go:build linux && e2e
+//go:build linux
 
 package conservation
 
@@ -84,3 +84,6 @@ type breakableSink interface {
 	goDown() (fix func())
 	hang() (fix func())
 }
+
+// natsMaxSize is the stream's max_msg_size, in bytes.
+const natsMaxSize = 4096

@@ -12,9 +12,6 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// natsMaxSize is the stream's max_msg_size, in bytes.
-const natsMaxSize = 4096
-
 // natsSink is a JetStream stream for the subjects below "out".
 type natsSink struct {
 	t       *testing.T

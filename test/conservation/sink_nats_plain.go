@@ -3,6 +3,7 @@
 package conservation
 
 import (
+	"strings"
 	"sync"
 	"testing"
 
@@ -54,5 +55,16 @@ func configureDenial(pattern string) func(*server.Options) {
 	return func(o *server.Options) {
 		may := &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{pattern}}}
 		o.Users, o.NoAuthUser = []*server.User{{Username: "any", Permissions: may}}, "any"
+	}
+}
+
+// denyPublishing takes the permission from all feeds of a plain NATS connection.
+func denyPublishing(s *stage) {
+	for _, k := range s.sinks {
+		n := k.(*plainNATSSink)
+		n.denySubjects(s.t, "out.>")
+		s.sendPaced(outageMessages)
+		s.awaitStatus("the violation in last_error", func(_ *feed, got status) bool { return strings.Contains(got.LastError, "Permissions Violation") })
+		n.denySubjects(s.t, "none")
 	}
 }

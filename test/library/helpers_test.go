@@ -1,5 +1,3 @@
-//go:build e2e
-
 // Package library_test tests package drm against etcd. Unlike the tests beside that package, these may import any
 // module without adding it to users' go.sum.
 package library_test

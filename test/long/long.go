@@ -1,7 +1,7 @@
 // Package long controls how much time tests may take.
 //
 // By default, slow tests are skipped or run fewer rounds. With LONG_TESTS=1, each test runs in full. The build tag e2e
-// is independent of that: it adds the tests that are slow to build or that run many processes.
+// is independent of that: it adds the tests that need another program, or are slow to build or to run.
 package long
 
 import (

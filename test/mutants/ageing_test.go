@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // ageingMutants break the rules by which trim's sweep loses no event, and frees no id that is in use.

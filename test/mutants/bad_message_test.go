@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // badMessageMutants break the rules by which bad messages and stops cost no good messages.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // busyMutants break the rules by which a busy node keeps its leases and its memory limit.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // controlMutants break the rules of internal/control.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // dialMutants break the rules by which resources connect to their servers.

@@ -4,7 +4,7 @@
 // fail, and a pattern for that test's output. Mutants are compiled with "go test -overlay", so the tree is never
 // modified. It is an error if a mutant's text is not found exactly once, which keeps the tables in step with the code.
 //
-//	go test -tags e2e ./test/mutants      check that every mutant's text is found
+//	go test ./test/mutants                check that every mutant's text is found
 //	… -mutants.since main                 run the mutants that are new or edited since a commit
 //	… -timeout 0 -mutants.all             run all mutants
 //	… -mutants.all -mutants.in sink       run the mutants whose tests are in a matching directory

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // doubtMutants break the rules that keep crashes and outages from leaving webhooks to an operator.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // electionMutants break the protection against a deposed etcd leader that renews or revokes the leases it knows.

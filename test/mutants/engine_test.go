@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // engineMutants break the rules of cluster and cluster/clustertest that no other table covers.

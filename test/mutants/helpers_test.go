@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // helpersMutants break the rules of internal/node/logs, internal/feed/secrets and internal/base.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // historyMutants break the rules of internal/control/history, and of the reports of departed nodes.

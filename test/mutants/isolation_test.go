@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // isolationMutants break the rules by which one resource's trouble stays its own.

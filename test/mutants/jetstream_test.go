@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // jetStreamMutants break the rules for webhooks with a JetStream source.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // kindsMutants break the rules by which the egress guard learns etcd's addresses, and those of the schemas.

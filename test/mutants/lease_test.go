@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // leaseMutants break the rules of lease.

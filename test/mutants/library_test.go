@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // libraryMutants break the rules of drmtest, internal/node and the root package.

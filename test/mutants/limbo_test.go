@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // limboMutants break the liveness rules: a resource that can be held is held within a bounded time.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // lossMutants break the rules by which a webhook's lost events are stored and reported.

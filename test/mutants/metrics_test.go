@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // metricsMutants break the rules of internal/node/metrics and internal/feed/rates.

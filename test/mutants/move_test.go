@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // moveMutants break the rule that an optional move discards no message.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // outageMutants break drm's behaviour and reports during an outage of etcd or a provider.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // overloadMutants break the rules by which overload only slows drm down.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // planMutants break rules of the plan. The result is still safe, but wasteful or uneven.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // pollMutants break the rules of resources/httppoll, resources/source, and the packages that only they use.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // readingMutants break the rules by which webhooks read and skip events.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // redisMutants break the rules of resources/redis, resources/redisconn and the redis sink.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // resourcesMutants break the rules of resources and internal/feed/expr.

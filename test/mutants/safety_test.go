@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // lockMutants break the rules of locks, which mirror those of claims.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // sampleMutants break the rules of drm validate --sample.

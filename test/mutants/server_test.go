@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // serverMutants break the rules of internal/base/certs and internal/node/server.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // sinkMutants break the rules of sink and internal/feed/pipeline.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // startMutants break the rules on when a runner may start.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // stateMutants break the rules of internal/feed/tokens and state.

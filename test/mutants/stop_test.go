@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // stopMutants break the rules on when a claim may be moved, released or revoked.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // superviseMutants break the rules of internal/node/supervise.

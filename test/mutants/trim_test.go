@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // trimMutants break the rules of resources/trim.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // trustMutants break the rules on how long a node may act on a lease.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // webhookMutants break the rules of internal/feed/notice and resources/webhook.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // withholdMutants break the rule that no data reaches a destination whose spec doesn't select it.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // workMutants break the rules of drm work in internal/cli/command.

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package mutants
 
 // writeMutants break the rules on a node's writes to the store.
