@@ -2,15 +2,8 @@ module github.com/drm-cluster/drm
 
 go 1.26.0
 
-// Code for the exported names of each release. TestGoNames in test/offered checks it.
-ignore (
-	./test/offered/0ffba71
-	./test/offered/447d8bf
-	./test/offered/698f37b
-	./test/offered/69f4c37
-	./test/offered/cbef05a
-	./test/offered/fab449e
-)
+// Code that uses the exported names of the releases. TestGoNames in test/offered checks it.
+ignore ./test/offered/names
 
 require (
 	code.dny.dev/ssrf v0.3.0

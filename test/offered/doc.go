@@ -1,8 +1,7 @@
 // Package offered checks that drm stays compatible with the interfaces and the stored data of each release.
 //
-// Each release has a directory, named after its commit (see docs/upgrades.md) and listed under "ignore" in go.mod:
+// Each release has a directory, named after its commit (see docs/upgrades.md):
 //
-//	PACKAGE/surface.go   a Go program that uses every exported name of the release; it must always compile
 //	outside/             flags by command, routes, metrics, exit codes, and the specs of its docs and examples
 //	stored.tar.gz        the data of an etcd whose drm nodes were killed: delivered, waiting and dead events,
 //	                     cursors of a poll and of a Redis stream, a source's resources, a cordon, and a last good
@@ -12,11 +11,17 @@
 //	                     the rows seen in a CSV file, and the schedule's pause and history; since 0.5 also the marker
 //	                     of a job with --once-in; since 0.6 the event with the reserved ID has no lease
 //
-// The tests run the current drm against these files. Never edit a release's directory: a failure here means that users'
-// programs or data would break.
+// The Go names have one record, that of the newest release, which contains those of the older ones. go.mod lists it
+// under "ignore":
+//
+//	names/PACKAGE/surface.go   Go code that uses every exported name with its type; it must always compile
+//
+// The tests run the current drm against these files. Never edit them: a failure here means that users' programs or data
+// would break.
 //
 // This command records a release. It builds the commit, runs it with redis-server and on the ports 38431 to 38433, and
-// checks the record before it writes the directory:
+// checks the record before it writes the directory. It replaces the record of the Go names only if the new one has every
+// name of the old one, and the old one compiles with the release:
 //
 //	go test -tags e2e ./test/offered -timeout 30m -run TestRecord -record COMMIT
 //

@@ -1,5 +1,3 @@
-//go:build e2e
-
 package offered
 
 import (
@@ -14,28 +12,31 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/drm-cluster/drm/test/fleet"
 )
 
 const module = "github.com/drm-cluster/drm"
 
-// Code that uses the exported Go names of a release still type-checks. Compiling it would take 40 s of CPU time, so
-// go.mod makes "./..." ignore the releases.
-func TestGoNames(t *testing.T) { checkGoNames(t, fleet.Releases...) }
+// namesDir has the record of the newest release's Go names, which contains those of the older ones.
+const namesDir = "names"
 
-func checkGoNames(t *testing.T, releases ...string) {
-	config := types.Config{Importer: newImporter(t, ".", listPublicPackages(t, ".")), Error: func(err error) { t.Error(err) }}
-	for _, release := range releases {
-		for _, path := range listFiles(t, release, "*/surface.go") {
-			positions := token.NewFileSet()
-			file, err := parser.ParseFile(positions, path, nil, parser.SkipObjectResolution)
-			if err != nil {
-				t.Fatal(err)
-			}
-			_, _ = config.Check(path, positions, []*ast.File{file}, nil) // config.Error has reported the errors
-		}
+// Code that uses the exported Go names of the releases still type-checks. Compiling it would be slow, so go.mod makes
+// "./..." ignore it.
+func TestGoNames(t *testing.T) { checkGoNames(t, namesDir, ".") }
+
+// checkGoNames type-checks a record of Go names with the packages of the module that contains the directory sources.
+func checkGoNames(t *testing.T, record, sources string) {
+	config := types.Config{Importer: newImporter(t, sources, listPublicPackages(t, sources)), Error: func(err error) { t.Error(err) }}
+	for _, path := range listFiles(t, record, "*/surface.go") {
+		positions := token.NewFileSet()
+		_, _ = config.Check(path, positions, []*ast.File{parseFile(t, positions, path)}, nil) // config.Error has reported the errors
 	}
+}
+
+func parseFile(t *testing.T, positions *token.FileSet, path string) *ast.File {
+	t.Helper()
+	file, err := parser.ParseFile(positions, path, nil, parser.SkipObjectResolution)
+	must(t, err)
+	return file
 }
 
 // An exported name must be supported forever, so each one must be added to exported.txt deliberately.
