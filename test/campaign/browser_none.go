@@ -7,7 +7,8 @@ import (
 	"errors"
 )
 
-// Without the tag e2e no test plays a campaign, so this file stands in for browser.go, whose imports are slow to compile.
+// Without the tag e2e no test plays a campaign, so this file stands in for browser.go, whose imports are slow to
+// compile.
 
 func hasBrowser() bool { return false }
 

@@ -20,8 +20,8 @@
 // would break.
 //
 // This command records a release. It builds the commit, runs it with redis-server and on the ports 38431 to 38433, and
-// checks the record before it writes the directory. It replaces the record of the Go names only if the new one has every
-// name of the old one, and the old one compiles with the release:
+// checks the record before it writes the directory. It replaces the record of the Go names only if the new one has
+// every name of the old one, and the old one compiles with the release:
 //
 //	go test -tags e2e ./test/offered -timeout 30m -run TestRecord -record COMMIT
 //
