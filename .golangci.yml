@@ -111,6 +111,7 @@ linters:
           allow: [$gostd, &drm github.com/drm-cluster/drm, github.com/prometheus, go.etcd.io/etcd/client/v3$, golang.org/x]
           deny: [
             &test {pkg: github.com/drm-cluster/drm/test, desc: it is for tests},
+            &helpers {pkg: github.com/drm-cluster/drm/internal/testing, desc: it is for tests},
             {pkg: github.com/drm-cluster/drm/internal/cli, desc: it is for the command line}]
         1-cli:
           list-mode: strict
@@ -118,13 +119,13 @@ linters:
           allow: [
             $gostd, *drm, github.com/gorilla/websocket$, github.com/prometheus, github.com/spf13, github.com/standard-webhooks,
             go.etcd.io/etcd, go.uber.org/zap$, go.yaml.in/yaml/v3$, golang.org/x]
-          deny: [*test]
+          deny: [*test, *helpers]
         no-layer: # a new folder needs a layer
           list-mode: strict
           files:
             - "${base-path}/*/**"
             - "!${base-path}/{api,cluster,cmd,drmtest,events,examples,kinds,lease,measure,metrics,nearest,resources,sink,state,test}/**"
-            - "!${base-path}/internal/{base,cli,control,feed,node}/**"
+            - "!${base-path}/internal/{base,cli,control,feed,node,testing}/**"
           allow: [$gostd]
         pure-plan: # no clock, randomness or I/O, so that the same view gives every node the same plan
           list-mode: strict
@@ -147,7 +148,7 @@ linters:
         text: kinds and sinks use
         path-except: ^(resources|sink|internal/feed)/
       - linters: [forbidigo]
-        path: ^test/|_test\.go
+        path: ^(test|internal/testing)/|_test\.go
       - linters: [staticcheck] # deprecated names are still tested
         path: _test\.go
         text: "SA1019: \"?(github.com/drm-cluster/drm/|events|metrics|resources|state)"

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources/webhook"
-	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
 // A webhook's deliveries are listed, a replay or drop is accepted or rejected with the reason, and a dry run sends no

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // newLargeView returns a view of many resources held by fifty nodes.

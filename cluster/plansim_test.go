@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // planSim simulates many views over one linearizable log, with delayed deliveries, requests and responses. It tests the

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // The index stays sorted under any sequence of insertions and removals. A page matches a full sort, and removals

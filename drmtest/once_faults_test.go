@@ -15,7 +15,7 @@ import (
 	"github.com/drm-cluster/drm/drmtest"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/node/schedule"
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // crontabs has machines whose cron calls drm exec --once-in every minute, and records from outside what runs.

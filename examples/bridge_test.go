@@ -16,10 +16,10 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/internal/cli/specfile"
-	"github.com/drm-cluster/drm/test/builddir"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/ports"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/builddir"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/ports"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // buildBenthos returns the path of the benchmark's Benthos.

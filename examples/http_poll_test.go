@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // All of more than 1,000 issues arrive, and later polls request only the updates. GitHub pages long lists by the

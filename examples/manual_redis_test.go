@@ -2,7 +2,7 @@
 
 package examples_test
 
-import "github.com/drm-cluster/drm/test/redistest"
+import "github.com/drm-cluster/drm/internal/testing/redistest"
 
 const redisHost = "redis.example.com"
 

@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/test/natstest"
+	"github.com/drm-cluster/drm/internal/testing/natstest"
 )
 
 func (s *stage) publish(topic, id, eventType, data string) {

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // awaitEvent returns the first event that matches, and the node that received it.

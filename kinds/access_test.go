@@ -16,10 +16,10 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/internal/base/certs"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
+	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/certtest"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // A program has the same access settings as drm run: API permissions, TLS, and the directories for secret files.

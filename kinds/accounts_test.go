@@ -16,8 +16,8 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // provider plays the cloud and the platform of docs/accounts.md. An account's refresh token is its name and a number.

@@ -15,11 +15,11 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/internal/testing/dnstest"
+	"github.com/drm-cluster/drm/internal/testing/natstest"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/test/dnstest"
-	"github.com/drm-cluster/drm/test/natstest"
-	"github.com/drm-cluster/drm/test/redistest"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // Kinds and sinks connect at their first attempt, although each lookup takes as long as their connect timeout.

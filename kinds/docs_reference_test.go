@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/spectest"
+	"github.com/drm-cluster/drm/internal/testing/spectest"
 )
 
 // requiredFields says what each kind requires. The schemas don't, because it depends on other fields.

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // The first connection of a resource is refused if it goes to the peer port of the test's etcd.

@@ -17,10 +17,10 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/ports"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/ports"
 )
 
 // expectBlocked checks whether the egress guard refuses each address as etcd's. It opens no socket.

@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
 func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }

@@ -14,9 +14,9 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/redistest"
 )
 
 // serveAccounts serves polls and websockets to the token "good", and passes on the events that are posted to it.

@@ -17,8 +17,8 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // serveFeed returns the url of a websocket that sends messages to each connection.

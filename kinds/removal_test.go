@@ -21,10 +21,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/redistest"
 )
 
 // numberSource sends the numbers 1, 2, 3 and so on over HTTP and Redis. A client without a position gets new ones only.

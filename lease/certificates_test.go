@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/certs"
-	"github.com/drm-cluster/drm/test/certtest"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // A check and a request name the certificate that makes etcd unusable.

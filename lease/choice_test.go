@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/ports"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/ports"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // waitForBallots keeps a busy machine from making a responsive endpoint count as slow.

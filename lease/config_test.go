@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/certtest"
-	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
 func TestFromEnvReadsEtcdctlVariables(t *testing.T) {

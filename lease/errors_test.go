@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/internal/testing/ports"
 )
 
 // The error for an unreachable etcd names the address once, and omits gRPC's wrapping.

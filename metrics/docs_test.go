@@ -15,7 +15,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/internal/node/metrics"
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 var update = flag.Bool("update", false, "rewrite deploy/grafana/drm.json and the list in docs/reference/metrics.md")

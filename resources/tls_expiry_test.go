@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/test/certtest"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
 )
 
 func TestCertificatesOfRunningResourcesAreTracked(t *testing.T) {

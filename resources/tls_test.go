@@ -4,7 +4,7 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/certtest"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
 )
 
 // Connections with equal settings share one configuration until one of its files changes.

@@ -19,8 +19,8 @@ import (
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // gatedStdout is a standard output that blocks until it is opened. It is also the Owner of the Buffer that feeds it.

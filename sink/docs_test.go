@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/testing/spectest"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/spectest"
 )
 
 // The manual's page on sinks shows each type with all its fields and their defaults.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/inventory"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
 // eventLog is an event log on a real etcd, with helpers to read it back.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
-	"github.com/drm-cluster/drm/test/logintest"
+	"github.com/drm-cluster/drm/internal/testing/logintest"
 )
 
 // The first token gets a 401, the second an error with the status 200, and the third the same within the limit on

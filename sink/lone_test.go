@@ -12,8 +12,8 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/testing/clocked"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/clocked"
 )
 
 // slowFeed is a feedOwner whose Buffer sends lone messages. Of gatedStdout it uses only the Owner.

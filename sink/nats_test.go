@@ -20,7 +20,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/test/natstest"
+	"github.com/drm-cluster/drm/internal/testing/natstest"
 )
 
 // An oversized message is abandoned, even if only its headers make it too large. The rest of its batch is delivered.

@@ -16,9 +16,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/stall"
+	"github.com/drm-cluster/drm/internal/testing/ports"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/test/ports"
 )
 
 // openFailingFeed returns a feed that has pushed n messages to a callback with the result fail.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/gomodule/redigo/redis"
 
-	"github.com/drm-cluster/drm/test/redistest"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 )
 
 // readField returns the given field of each entry of a stream.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/redistest"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 )
 
 // Each message of a shared write has its own reply, and is sent again if Redis has refused it or the connection is lost.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/redistest"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 )
 
 // expectEntries expects a stream to have the messages with the given IDs, in order.

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
 func TestHolderExecutesOperatorRequests(t *testing.T) {

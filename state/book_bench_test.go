@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
 // BenchmarkWrite compares concurrent guarded writes of 1,000 resources with plain puts of the same data by 256 clients.

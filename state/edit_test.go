@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
 func target(id string) cluster.Key { return cluster.Key{Kind: "websocket", ID: id} }

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
 // Shell completion offers flag values and names from etcd, and connects with the same settings as commands do.

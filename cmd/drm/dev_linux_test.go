@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // startDev starts a dev cluster on free ports. It returns the output from the banner up to the summary in which all

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/internal/cli/diagnose"
-	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
 // putKeys writes an empty spec to each of the whole etcd keys.

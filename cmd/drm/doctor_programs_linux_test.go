@@ -13,8 +13,8 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/internal/cli/diagnose"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // readerToken must have the permission read on each program with an access file.

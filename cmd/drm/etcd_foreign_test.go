@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
 func TestCommandsWithEndpointsOfDifferentClusters(t *testing.T) {

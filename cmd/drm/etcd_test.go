@@ -14,9 +14,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/drm-cluster/drm/internal/node"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // oldEtcd is a fake etcd server that reports an unsupported version.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 func nestLists(depth int) string { return strings.Repeat("[", depth) + strings.Repeat("]", depth) }

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // beDRM is the variable that makes the test binary act as drm, so that tests can run real processes. With fakeWorkerEnv

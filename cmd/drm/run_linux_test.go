@@ -14,8 +14,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/internal/node/supervise"
-	"github.com/drm-cluster/drm/test/certtest"
-	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
 // followLog runs cmd, calls f for each line of its log, and expects a clean exit.

@@ -16,9 +16,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/spectest"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/spectest"
 )
 
 // canary is a realistic secret. It must be visible only to clients that can read the specs in etcd.

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/internal/base/build"
-	"github.com/drm-cluster/drm/test/manual"
+	"github.com/drm-cluster/drm/internal/testing/manual"
 )
 
 // sampleCase is a call of drm validate --sample. In its spec, HOST is a loopback address, which the egress guard of a

@@ -16,10 +16,10 @@ import (
 	"github.com/google/jsonschema-go/jsonschema"
 
 	"github.com/drm-cluster/drm/internal/cli/specfile"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/spectest"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/spectest"
 )
 
 // All files in examples, and the complete example on each kind's page, are valid.

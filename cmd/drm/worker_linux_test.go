@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/certtest"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
 )
 
 // With access control, a node rejects unauthorized writes and serves metrics openly on a separate listener. Specs

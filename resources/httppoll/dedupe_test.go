@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 	"github.com/drm-cluster/drm/state"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // Over thousands of polls of changing lists, with holders that stop at any time: items of the previous list are always

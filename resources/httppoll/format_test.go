@@ -14,9 +14,9 @@ import (
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // largeBody is a format with a list of rows, in each of which # stands for the row's number.

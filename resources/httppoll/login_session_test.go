@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/logintest"
+	"github.com/drm-cluster/drm/internal/testing/logintest"
 )
 
 func TestEndedSessionIsRenewed(t *testing.T) {

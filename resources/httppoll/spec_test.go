@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/testing/spectest"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/test/spectest"
 )
 
 // Errors about conflicting fields name the field and the fix.

@@ -12,8 +12,8 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // A stop lets a poll deliver the response that it has, however many batches that takes, and records the result.

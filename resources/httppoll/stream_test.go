@@ -19,10 +19,10 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/lazy"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/test/statetest"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // sendEvents answers with a stream that ends after the text.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/pool"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // testTimeout is how long a test waits for something that should happen immediately.

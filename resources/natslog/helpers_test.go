@@ -12,10 +12,10 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/natstest"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/natstest"
 )
 
 // testTimeout is how long a test waits for something that should happen immediately.

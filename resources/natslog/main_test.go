@@ -3,7 +3,7 @@ package natslog
 import (
 	"testing"
 
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 func TestMain(m *testing.M) {

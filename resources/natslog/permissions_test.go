@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
-	"github.com/drm-cluster/drm/test/natstest"
+	"github.com/drm-cluster/drm/internal/testing/natstest"
 )
 
 // requiredSubjects lists the subjects that a user must publish to for reading, as in

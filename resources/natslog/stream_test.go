@@ -14,7 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/test/natstest"
+	"github.com/drm-cluster/drm/internal/testing/natstest"
 )
 
 // Events arrive in order from the position, and are acknowledged only when settled. An unsettled event is not

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // newFullLimiter returns a limiter whose window is fully open and grants nothing by itself, with n callers.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/drm-cluster/drm/internal/feed/relink"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
+	"github.com/drm-cluster/drm/internal/testing/manual"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/manual"
 )
 
 func TestOnlyTheAccountsCredentialsAreRefused(t *testing.T) {

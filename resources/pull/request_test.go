@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // Validators are sent back unchanged, even weak, unquoted or implausible ones, unless they are too long. A 304 means

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
-	"github.com/drm-cluster/drm/test/redistest"
 )
 
 // gatedStdout is a standard output whose writes can be blocked.

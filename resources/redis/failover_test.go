@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/redistest"
 )
 
 // After a planned failover, a channel, a stream and a list are read from the new master.

@@ -13,14 +13,14 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/testing/leaktest"
+	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/resources/redisconn"
 	"github.com/drm-cluster/drm/sink"
 	"github.com/drm-cluster/drm/state"
-	"github.com/drm-cluster/drm/test/leaktest"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // testTimeout is how long a test waits for something that should happen immediately.

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/testing/ports"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/ports"
-	"github.com/drm-cluster/drm/test/redistest"
 )
 
 // Key events come from every master, and they and ordinary messages arrive once each.

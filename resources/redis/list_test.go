@@ -12,9 +12,9 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/clocked"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/clocked"
-	"github.com/drm-cluster/drm/test/redistest"
 )
 
 // runList runs a resource in mode list.

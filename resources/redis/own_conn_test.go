@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // steppedContext is a context whose end reaches its dependents only when the test says so. An ordinary context notifies

@@ -14,8 +14,8 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/redistest"
 )
 
 // fastReconnect is a spec field that makes retries quick.

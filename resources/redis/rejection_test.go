@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/redistest"
 )
 
 // pickyReceiver is an HTTP receiver that rejects the data "bad", and everything once it is broken. A test

@@ -8,7 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/test/spectest"
+	"github.com/drm-cluster/drm/internal/testing/spectest"
 )
 
 // Spec errors name the field and how to fix it.

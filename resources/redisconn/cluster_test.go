@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/redistest"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 )
 
 // When the member in url is frozen or dead, Dial connects to another one, unless the spec forbids its port.

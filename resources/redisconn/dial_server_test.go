@@ -12,11 +12,11 @@ import (
 
 	"github.com/gomodule/redigo/redis"
 
+	"github.com/drm-cluster/drm/internal/testing/certtest"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/redisconn"
-	"github.com/drm-cluster/drm/test/certtest"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/redistest"
 )
 
 // User, password and database are applied, and the server's errors are reported with a hint.

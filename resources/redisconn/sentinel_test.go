@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 	"github.com/drm-cluster/drm/resources/redisconn"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/redistest"
 )
 
 // mustDial connects with the given spec fields until the test ends.

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/redistest"
 )
 
 func TestStandaloneServerHasNoMembers(t *testing.T) {

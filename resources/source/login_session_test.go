@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/logintest"
+	"github.com/drm-cluster/drm/internal/testing/logintest"
 )
 
 func TestEndedSessionIsRenewed(t *testing.T) {

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/testing/spectest"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 	"github.com/drm-cluster/drm/state"
-	"github.com/drm-cluster/drm/test/spectest"
 )
 
 const all = `, "max_removal": 1`

@@ -20,11 +20,11 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/feed/checkpoint"
 	"github.com/drm-cluster/drm/internal/feed/durable"
+	"github.com/drm-cluster/drm/internal/testing/natstest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
 	"github.com/drm-cluster/drm/resources/natslog"
-	"github.com/drm-cluster/drm/test/natstest"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // streamRig is a rig with a trimmer, and a NATS server that has the stream ORDERS.

@@ -11,10 +11,10 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/webhook"
 	"github.com/drm-cluster/drm/state"
-	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
 // putSubscriber puts a webhook of one topic or glob. fields is appended to its spec.

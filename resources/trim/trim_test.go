@@ -16,10 +16,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/spectest"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/spectest"
-	"github.com/drm-cluster/drm/test/statetest"
 )
 
 // run runs the resource until end is called, which returns the run's error.

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
 // An intent is stored only once it has a connection slot, because every stored intent is in doubt if the node dies.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
 // The next state of an event follows from the outcome, the delivery mode and the in_doubt policy.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // Under random failures and failovers, an event that may have been accepted is not sent again unless the mode allows

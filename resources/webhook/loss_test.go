@@ -15,7 +15,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
 // deleteEvents deletes n events, numbered from from, and waits until the node's log has seen that.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/certtest"
-	"github.com/drm-cluster/drm/test/servertest"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
+	"github.com/drm-cluster/drm/internal/testing/servertest"
 )
 
 // nginx closes a connection after a number of requests, and closes all connections at some point after a reload.

@@ -22,11 +22,11 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/natstest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/natstest"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // streamFixture is a nodeFixture whose webhook delivers a JetStream stream.

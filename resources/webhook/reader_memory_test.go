@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/internal/base/footprint"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 func TestHangingWebhooksGiveUpTheirMemory(t *testing.T) {

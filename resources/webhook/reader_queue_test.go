@@ -13,8 +13,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/test/natstest"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/natstest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // newQueueFixture returns a fixture whose stream has the given retention, and a receiver. That rejects the events whose

@@ -20,12 +20,12 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
+	"github.com/drm-cluster/drm/internal/testing/clocked"
+	"github.com/drm-cluster/drm/internal/testing/dnstest"
+	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/test/certtest"
-	"github.com/drm-cluster/drm/test/clocked"
-	"github.com/drm-cluster/drm/test/dnstest"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // A failure to connect leaves no doubt: nothing was sent, and the event may be retried in every mode.

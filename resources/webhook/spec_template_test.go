@@ -9,9 +9,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
+	"github.com/drm-cluster/drm/internal/testing/logintest"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/test/logintest"
 )
 
 // senderWithLogin returns a sender whose spec has the auth of logintest.

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/spectest"
 	"github.com/drm-cluster/drm/resources/natslog"
-	"github.com/drm-cluster/drm/test/spectest"
 )
 
 const topics = `"topics": ["orders"]`

@@ -15,9 +15,9 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
-	"github.com/drm-cluster/drm/test/certtest"
 )
 
 // BenchmarkIdle opens idle connections and reports the total process memory per connection as KiB/conn. The server runs

@@ -20,9 +20,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // Text, JSON, binary and fragmented messages arrive in order, in envelopes with epoch, sequence number and node.

@@ -19,10 +19,10 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/testing/clocked"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
-	"github.com/drm-cluster/drm/test/clocked"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 func cancelledContext(t *testing.T) (context.Context, context.CancelFunc) {

@@ -17,9 +17,9 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // readJSON returns the next message as parsed JSON.

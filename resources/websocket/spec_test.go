@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/testing/spectest"
 	"github.com/drm-cluster/drm/sink"
-	"github.com/drm-cluster/drm/test/spectest"
 )
 
 // Every spec error explains how to fix it.

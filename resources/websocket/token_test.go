@@ -14,8 +14,8 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/logintest"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/logintest"
 )
 
 func TestRefusedUpgradeIsRepeatedWithANewToken(t *testing.T) {

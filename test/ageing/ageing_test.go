@@ -6,7 +6,7 @@ import (
 	"flag"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 var (

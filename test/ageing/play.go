@@ -14,8 +14,8 @@ import (
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/retention"
-	"github.com/drm-cluster/drm/test/provider"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/provider"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 const (

@@ -19,13 +19,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/fleet"
-	"github.com/drm-cluster/drm/test/natstest"
-	"github.com/drm-cluster/drm/test/ports"
-	"github.com/drm-cluster/drm/test/provider"
-	"github.com/drm-cluster/drm/test/redistest"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/natstest"
+	"github.com/drm-cluster/drm/internal/testing/ports"
+	"github.com/drm-cluster/drm/internal/testing/provider"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 const (

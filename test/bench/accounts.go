@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/drm-cluster/drm/test/provider"
+	"github.com/drm-cluster/drm/internal/testing/provider"
 )
 
 const (

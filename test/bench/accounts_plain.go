@@ -20,7 +20,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
-	"github.com/drm-cluster/drm/test/provider"
+	"github.com/drm-cluster/drm/internal/testing/provider"
 )
 
 // timePlainClients returns how long some idle processes take to connect n accounts between them, and then disconnects

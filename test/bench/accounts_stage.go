@@ -17,8 +17,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/test/fleet"
-	"github.com/drm-cluster/drm/test/provider"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/provider"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 const (

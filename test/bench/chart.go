@@ -12,8 +12,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/testing/recorder"
 	"github.com/drm-cluster/drm/measure"
-	"github.com/drm-cluster/drm/test/recorder"
 )
 
 // chart is a line chart over time.

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 // startDRM starts an etcd member and a node, and creates the workload's resources.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 // cost is the CPU time of a turn, in seconds per unit of its load: of all of a contestant's processes, and of its

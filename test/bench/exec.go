@@ -21,9 +21,9 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/ports"
 	"github.com/drm-cluster/drm/measure"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/ports"
 )
 
 // wrapper is a program that runs a command under a named lock.

@@ -22,9 +22,9 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/recorder"
 	"github.com/drm-cluster/drm/measure"
-	"github.com/drm-cluster/drm/test/fleet"
-	"github.com/drm-cluster/drm/test/recorder"
 )
 
 // measureKill times the failover after SIGKILL to a worker, whose supervisor then ends its term.

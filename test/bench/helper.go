@@ -18,9 +18,9 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdmain"
 	"go.uber.org/zap"
 
-	"github.com/drm-cluster/drm/test/ports"
-	"github.com/drm-cluster/drm/test/provider"
-	"github.com/drm-cluster/drm/test/recorder"
+	"github.com/drm-cluster/drm/internal/testing/ports"
+	"github.com/drm-cluster/drm/internal/testing/provider"
+	"github.com/drm-cluster/drm/internal/testing/recorder"
 )
 
 const (

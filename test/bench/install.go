@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/drm-cluster/drm/test/builddir"
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/builddir"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 // installPeers builds the peers of the named parts, and returns their directory, which is kept for later runs. It first

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/test/recorder"
+	"github.com/drm-cluster/drm/internal/testing/recorder"
 )
 
 // idleDelay is how long a node idles before its memory is measured. Its start-up garbage has been collected by then.

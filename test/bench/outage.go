@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 // outageLength is how long etcd is away in the scenarios that must stop nothing.

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 	"github.com/drm-cluster/drm/resources/httppoll"
 	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/test/fleet"
 )
 
 // largeList is a list in one format. In row, # stands for the row's number.

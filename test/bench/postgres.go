@@ -12,7 +12,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/internal/testing/ports"
 )
 
 // findPostgres returns the directory of PostgreSQL's server programs. Debian's packages don't put them on PATH.

@@ -23,7 +23,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/internal/testing/ports"
 )
 
 // subscriberHosts plays the HTTPS servers of any number of subscribers. Each has its own loopback address and

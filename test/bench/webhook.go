@@ -17,11 +17,11 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/measure"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/resources/webhook"
-	"github.com/drm-cluster/drm/test/fleet"
 )
 
 // webhookStage is the cluster of one webhook part: "drm run" processes, an etcd prefix and a receiver process. Each

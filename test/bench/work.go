@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 // Each worker prints lines that begin with the name of its resource. It counts as running from its first line on.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 // brokenBuild is drm with one rule broken, and the check that must notice when some faults are made.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/drm-cluster/drm/test/browser"
+	"github.com/drm-cluster/drm/internal/testing/browser"
 )
 
 func hasBrowser() bool { return browser.Find() != "" }

@@ -12,7 +12,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/drm-cluster/drm/test/recorder"
+	"github.com/drm-cluster/drm/internal/testing/recorder"
 )
 
 // The names of the checks. For each, broken.go has a build that must fail it.

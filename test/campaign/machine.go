@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 // clockVariable names the file that holds a node's clock offset. The kernel has one wall clock, which time namespaces

@@ -20,12 +20,12 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/fleet"
-	"github.com/drm-cluster/drm/test/ports"
-	"github.com/drm-cluster/drm/test/recorder"
-	"github.com/drm-cluster/drm/test/servertest"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/ports"
+	"github.com/drm-cluster/drm/internal/testing/recorder"
+	"github.com/drm-cluster/drm/internal/testing/servertest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/drm-cluster/drm/test/certtest"
-	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
+	"github.com/drm-cluster/drm/internal/testing/ports"
 )
 
 // handshakeCost is the time for which a new connection occupies a member. A TLS handshake with the manual's

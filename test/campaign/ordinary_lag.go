@@ -17,7 +17,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/internal/testing/ports"
 )
 
 // lagFactor is how many seconds a lagging follower takes to get the messages that the leader sends in one.

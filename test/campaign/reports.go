@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 // reportDelay is how long a report may contradict the truth, as while a change is on its way to a node.

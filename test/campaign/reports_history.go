@@ -9,7 +9,7 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 // reportedEntry is an entry of drm's history.

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 // openWebPage is the web page in a browser that stays open for the whole campaign. It is loaded through a reverse

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/drm-cluster/drm/test/fleet"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // Limits on one round, so that three etcd members and five nodes must be able to survive it.

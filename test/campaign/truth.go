@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/test/fleet"
 )
 
 // truth is what has really happened, by the campaign's own record: its processes, the connections and deliveries that

@@ -17,8 +17,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // change is one watch event of a claim, a spec or a node's key.

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 // interruption is a fault that ends the runs of all feeds, and lets new ones begin.

@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 func TestMain(m *testing.M) {

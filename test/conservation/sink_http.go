@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/test/certtest"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
 )
 
 // httpAnswer is the body with which the http sink rejects everything.

@@ -8,8 +8,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/natstest"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/natstest"
 )
 
 // natsSink is a JetStream stream for the subjects below "out".

@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
-	"github.com/drm-cluster/drm/test/natstest"
+	"github.com/drm-cluster/drm/internal/testing/natstest"
 )
 
 // plainNATSSink is a subscriber of the subjects below "out", which come from the message.

@@ -5,7 +5,7 @@ package conservation
 import (
 	"cmp"
 
-	"github.com/drm-cluster/drm/test/redistest"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 )
 
 // redisSink has streams for each feed, on a server that keeps what it has acknowledged across a restart.

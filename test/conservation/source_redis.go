@@ -9,7 +9,7 @@ import (
 
 	"github.com/gomodule/redigo/redis"
 
-	"github.com/drm-cluster/drm/test/redistest"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 )
 
 // redisSource is the Redis server from which feeds read, with the producer's connection. It is not safe for concurrent

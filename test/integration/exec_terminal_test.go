@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 const (

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/fleet"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/recorder"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/recorder"
 )
 
 // A worker whose supervisor is killed hands off its resources and exits.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control/history"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/recorder"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/recorder"
 )
 
 // readHistory returns the entries that "drm history" prints.

@@ -28,9 +28,9 @@ import (
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // These tests start many short processes. They don't run in parallel, because that load would fence other tests' nodes.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // startAsDrm starts a script without the login of newShell. The test ends it.

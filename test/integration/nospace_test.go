@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/manual"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/manual"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/test/recorder"
+	"github.com/drm-cluster/drm/internal/testing/recorder"
 )
 
 // A source lists APIs to poll, and each of their items reaches the sink once, even if the node that holds the source

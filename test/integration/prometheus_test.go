@@ -18,9 +18,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/fleet"
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // monitor is a Prometheus that scrapes nodes and evaluates the shipped alert rules, with all durations shortened.

@@ -11,10 +11,10 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/manual"
-	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/manual"
+	"github.com/drm-cluster/drm/internal/testing/ports"
 )
 
 // The manual's backup works with several endpoints, of which the first is down. Its restore keeps epochs increasing,

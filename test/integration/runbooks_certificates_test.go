@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/drm-cluster/drm/test/certtest"
-	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
+	"github.com/drm-cluster/drm/internal/testing/ports"
 )
 
 // certificateSituations replace etcd's CA: first without a restart of etcd, and then as the runbook says.

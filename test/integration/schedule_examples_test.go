@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/manual"
-	"github.com/drm-cluster/drm/test/servertest"
+	"github.com/drm-cluster/drm/internal/testing/manual"
+	"github.com/drm-cluster/drm/internal/testing/servertest"
 )
 
 // exampleHost is a machine on which the examples of docs/schedules.md are installed, all in one directory.

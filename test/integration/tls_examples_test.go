@@ -13,12 +13,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/certtest"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/manual"
-	"github.com/drm-cluster/drm/test/ports"
-	"github.com/drm-cluster/drm/test/servertest"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/manual"
+	"github.com/drm-cluster/drm/internal/testing/ports"
+	"github.com/drm-cluster/drm/internal/testing/servertest"
 )
 
 // The manual's TLS example runs as written, apart from its ports, and its etcd refuses a client without a certificate.

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/resources/trim"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // Operators can list, drop and replay events that are in doubt, from the command line and over HTTP. The holder

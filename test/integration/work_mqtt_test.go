@@ -12,9 +12,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/ports"
-	"github.com/drm-cluster/drm/test/servertest"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/ports"
+	"github.com/drm-cluster/drm/internal/testing/servertest"
 )
 
 // findPaho returns a Python that has the MQTT client. Debian's package serves only Debian's Python.

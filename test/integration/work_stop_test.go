@@ -14,9 +14,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/test/fleet"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/servertest"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/servertest"
 )
 
 func TestWorkPlannedStop(t *testing.T) {

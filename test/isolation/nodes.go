@@ -19,9 +19,9 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/drmtest"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/fleet"
 )
 
 // node is the drm that is judged, with its network.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/drm-cluster/drm/test/provider"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/provider"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // playReusedID gives the ID of a webhook to another account while event 1 waits. The new filter excludes that event,

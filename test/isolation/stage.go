@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/provider"
-	"github.com/drm-cluster/drm/test/redistest"
+	"github.com/drm-cluster/drm/internal/testing/provider"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 )
 
 // The ID of an account is one of these and a number.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/drm-cluster/drm/test/provider"
+	"github.com/drm-cluster/drm/internal/testing/provider"
 )
 
 // trouble is what is wrong with the neighbours.

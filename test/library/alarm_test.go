@@ -16,7 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
 // watchPhases starts a Watch of the jobs. awaitPhases waits until that watch has shown the wanted phase for each.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // Handlers that call Err for each message let other goroutines, such as those of a renewal, go before most of them.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
 // A node that joins or leaves changes why a resource is unassigned, although no key of that resource is written.

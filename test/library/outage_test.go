@@ -15,8 +15,8 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // startEtcdCalls starts calls that need etcd, and returns a function that expects the same error of all.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
 const changesPath, tailPath = "/v1/changes", "/v1/resources/unhandled/a/tail"

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/manual"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/manual"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // readScript returns the script of deploy/kubernetes that the command below a heading of the manual runs, preceded by a

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/manual"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/manual"
 )
 
 // mountPath matches the start of a path in a volume of the backup and restore pods.

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/builddir"
+	"github.com/drm-cluster/drm/internal/testing/builddir"
 )
 
 // checker type-checks packages with some of their files replaced, which is faster than compiling them.

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/builddir"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/builddir"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 var (

@@ -16,8 +16,8 @@ import (
 
 	"github.com/gorilla/websocket"
 
-	"github.com/drm-cluster/drm/test/redistest"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // The stored specs name these addresses.

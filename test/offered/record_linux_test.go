@@ -10,8 +10,8 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/fleet"
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 var recordFlag = flag.String("record", "", "record this commit as a release, in a new directory of that name")

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 // recordOutside writes the directory "outside".

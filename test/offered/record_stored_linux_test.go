@@ -16,9 +16,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/fleet"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // recordedCluster is a running cluster of the release that is being recorded.

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/fleet"
-	"github.com/drm-cluster/drm/test/provider"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/provider"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // memoryLimit is that of the shipped sidecar.

@@ -7,9 +7,9 @@ import (
 	"maps"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/test/fleet"
-	"github.com/drm-cluster/drm/test/provider"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/provider"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // work is the number of requests that each service must serve in an occasion.

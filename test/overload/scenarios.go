@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"maps"
 
-	"github.com/drm-cluster/drm/test/provider"
+	"github.com/drm-cluster/drm/internal/testing/provider"
 )
 
 const (

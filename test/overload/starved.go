@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/provider"
-	"github.com/drm-cluster/drm/test/redistest"
+	"github.com/drm-cluster/drm/internal/testing/provider"
+	"github.com/drm-cluster/drm/internal/testing/redistest"
 )
 
 // playStarvation gives a node far less CPU time than its feeds need for their pings, comments or empty reads. One round

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 // drm dev prints its page's address first. After a button on the page kills a worker, the page reports the same

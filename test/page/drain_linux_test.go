@@ -5,9 +5,9 @@ package page
 import (
 	"testing"
 
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/ports"
-	"github.com/drm-cluster/drm/test/servertest"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/ports"
+	"github.com/drm-cluster/drm/internal/testing/servertest"
 )
 
 func TestDrainDialogWarnsOfBufferedMessages(t *testing.T) {

@@ -30,10 +30,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/test/browser"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/browser"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // timeout bounds every wait. It is generous, because test machines may be busy.

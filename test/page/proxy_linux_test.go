@@ -10,10 +10,10 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/recorder"
-	"github.com/drm-cluster/drm/test/servertest"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/recorder"
+	"github.com/drm-cluster/drm/internal/testing/servertest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // startProxy runs nginx with the manual's configuration in front of a node, and returns the URL of the page.

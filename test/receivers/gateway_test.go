@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/testing/servertest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/resources/webhook"
-	"github.com/drm-cluster/drm/test/servertest"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // An application reads an event and dies before it responds, so nginx responds with 502. By default the event is sent

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/resources/webhook"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 const (

@@ -14,11 +14,11 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/testing/certtest"
+	"github.com/drm-cluster/drm/internal/testing/ports"
+	"github.com/drm-cluster/drm/internal/testing/servertest"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/test/certtest"
-	"github.com/drm-cluster/drm/test/ports"
-	"github.com/drm-cluster/drm/test/servertest"
 )
 
 // renegotiatingConfig extends apacheConfig. Each location needs another cipher, so that Apache renegotiates whenever

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/certtest"
-	"github.com/drm-cluster/drm/test/ports"
-	"github.com/drm-cluster/drm/test/servertest"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
+	"github.com/drm-cluster/drm/internal/testing/ports"
+	"github.com/drm-cluster/drm/internal/testing/servertest"
 )
 
 // chain is the running servers of one set-up.

@@ -13,9 +13,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/testing/servertest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/resources/webhook"
-	"github.com/drm-cluster/drm/test/servertest"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // stream is the events that one webhook or sink sends to a chain.

@@ -1,4 +1,4 @@
-package drm_test
+package repository
 
 import (
 	"go/ast"
@@ -56,16 +56,18 @@ func listDeclarations(t *testing.T, path string) map[string]bool {
 	return names
 }
 
-// The guide to the tests has a row for each folder of test/.
+// The guide to the tests has a row for each folder of test/, and for each helper.
 func TestGuideListsEveryTestFolder(t *testing.T) {
-	entries, err := os.ReadDir("test")
-	if err != nil {
-		t.Fatal(err)
-	}
 	guide := readProse(t, "test/README.md")
-	for _, entry := range entries {
-		if row := "| [" + entry.Name() + "](" + entry.Name() + ") |"; entry.IsDir() && !strings.Contains(guide, row) {
-			t.Errorf("test/README.md has no row that begins %q; add one to the judges, suites, tools or helpers", row)
+	for dir, link := range map[string]string{"test": "", "internal/testing": "../internal/testing/"} {
+		entries, err := os.ReadDir(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, entry := range entries {
+			if row := "| [" + entry.Name() + "](" + link + entry.Name() + ") |"; entry.IsDir() && !strings.Contains(guide, row) {
+				t.Errorf("test/README.md has no row that begins %q; add one to the judges, suites, tools or helpers", row)
+			}
 		}
 	}
 }

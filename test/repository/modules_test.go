@@ -1,4 +1,4 @@
-package drm_test
+package repository
 
 import (
 	"flag"
@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/builddir"
+	"github.com/drm-cluster/drm/internal/testing/builddir"
 )
 
 var downloadModules = flag.Bool("modules.download", false, "let go mod tidy download modules that are not in the cache")

@@ -1,4 +1,4 @@
-package drm_test
+package repository
 
 import (
 	"os"

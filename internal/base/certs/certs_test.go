@@ -11,7 +11,7 @@ import (
 	"testing"
 	"unicode/utf16"
 
-	"github.com/drm-cluster/drm/test/certtest"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
 )
 
 // Every certificate in a file is read, regardless of the file's encoding and line endings.

@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/certtest"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
 )
 
 // A rotation replaces the certificate before the key. The old pair stays in use until the new one is complete.

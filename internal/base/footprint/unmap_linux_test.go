@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/builddir"
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/builddir"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // Unmapped pages of the executable leave the resident set, and are faulted in again when needed.

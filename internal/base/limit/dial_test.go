@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/dnstest"
+	"github.com/drm-cluster/drm/internal/testing/dnstest"
 )
 
 // The addresses of a name share the connect timeout, and the lookup is added to the time limit of the turn.

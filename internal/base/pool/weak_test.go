@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // A value is shared while it is in use, and forgotten afterwards. An error is not kept.

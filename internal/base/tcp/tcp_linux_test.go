@@ -5,8 +5,8 @@ import (
 	"net"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 func TestKernelShowsAnEndBehindUnreadData(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
 // The remedy for a full database advises compaction only to an etcd that has not compacted.

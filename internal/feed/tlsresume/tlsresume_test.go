@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/testing/certtest"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/certtest"
 )
 
 // serve returns the address of a server that sends one byte on each connection, after its session ticket.

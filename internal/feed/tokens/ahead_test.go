@@ -13,8 +13,8 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/stall"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/state"
-	"github.com/drm-cluster/drm/test/statetest"
 )
 
 // issuer rotates refresh tokens, and expires them after refreshLifetime.

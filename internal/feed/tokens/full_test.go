@@ -15,10 +15,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/state"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/statetest"
 )
 
 func (a *account) fillEtcd() { a.etcd.SetAlarm(a, pb.AlarmRequest_ACTIVATE, pb.AlarmType_NOSPACE) }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/stall"
-	"github.com/drm-cluster/drm/test/statetest"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
 )
 
 // The issuer accepts each refresh token once, so each new access token shows that the chain has survived.

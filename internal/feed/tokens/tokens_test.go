@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/state"
-	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/statetest"
-	"github.com/drm-cluster/drm/test/wait"
 )
 
 // account is a resource and its issuer, which accepts each refresh token once.

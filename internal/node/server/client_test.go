@@ -10,7 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/test/certtest"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
 )
 
 var errNotHeldForTest = control.ErrNotHeld

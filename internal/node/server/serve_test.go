@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // serveForTest serves handler until the test ends, and returns the address.

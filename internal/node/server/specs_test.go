@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/test/certtest"
+	"github.com/drm-cluster/drm/internal/testing/certtest"
 )
 
 const putToken = "w-token-of-the-backend"

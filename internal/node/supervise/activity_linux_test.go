@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // A process that computes wants the CPU, and a paused one doesn't.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // Find returns the path of Chromium or Chrome, or "" if neither is on PATH.

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/drm-cluster/drm/test/builddir"
+	"github.com/drm-cluster/drm/internal/testing/builddir"
 )
 
-const sourceDir = "./test/etcdtest/etcd"
+const sourceDir = "./internal/testing/etcdtest/etcd"
 
 // Recorded at start-up, because tests may change both before the first call of Build.
 var (

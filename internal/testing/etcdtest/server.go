@@ -13,7 +13,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/internal/testing/ports"
 )
 
 const startTimeout = time.Minute

@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/version"
 
-	"github.com/drm-cluster/drm/test/builddir"
+	"github.com/drm-cluster/drm/internal/testing/builddir"
 )
 
 // FindTool returns the path of etcdctl or etcdutl on PATH. If there is none, it builds and caches the one that matches

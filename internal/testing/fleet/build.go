@@ -15,7 +15,7 @@ import (
 	"sync"
 
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/test/builddir"
+	"github.com/drm-cluster/drm/internal/testing/builddir"
 )
 
 // Build builds cmd/drm into dir and returns the binary's path. The working directory must be inside the repository.

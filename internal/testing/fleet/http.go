@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // requestTimeout bounds a request to a node's HTTP server, including retries. It is generous, because the machine may

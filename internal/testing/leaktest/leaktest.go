@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // exitTimeout is how long goroutines may take to exit after the last test.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
 // FencedBlock matches a fenced block, also in a list. Its group is the block's text.

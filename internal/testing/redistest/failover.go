@@ -8,7 +8,7 @@ import (
 
 	"github.com/gomodule/redigo/redis"
 
-	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/internal/testing/ports"
 )
 
 // SentinelGroup is a master called main, its replica and two sentinels, which never start a failover by themselves.

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/internal/testing/ports"
 )
 
 const nginxWorkers = 2

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/test/wait"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // lifeline is a shell script that replaces itself with the server, and terminates the server's process group when the

@@ -33,7 +33,7 @@ var (
 func Read(t *testing.T, kind string) Page {
 	t.Helper()
 	var specs []json.RawMessage
-	if err := json.Unmarshal([]byte(readFile(t, "test/spectest/testdata/"+kind+".json")), &specs); err != nil {
+	if err := json.Unmarshal([]byte(readFile(t, "internal/testing/spectest/testdata/"+kind+".json")), &specs); err != nil {
 		t.Fatal(err)
 	}
 	p := Page{Text: readFile(t, "docs/kinds/"+kind+".md")}
@@ -139,7 +139,7 @@ func CheckDefaults[S any](t *testing.T, p Page, read func([]byte) (*S, error), m
 	}
 	all := cmp.Exporter(func(reflect.Type) bool { return true })
 	if diff := cmp.Diff(want, shown, all, cmpopts.EquateEmpty()); diff != "" {
-		t.Errorf("test/spectest/testdata (+) has other defaults than there are (-):\n%s", diff)
+		t.Errorf("internal/testing/spectest/testdata (+) has other defaults than there are (-):\n%s", diff)
 	}
 	p.CheckFields(t, reflect.TypeFor[S]())
 }
@@ -149,7 +149,7 @@ func (p Page) CheckFields(t *testing.T, of reflect.Type) {
 	t.Helper()
 	for _, name := range jsonFieldNames(of) {
 		if !strings.Contains(strings.Join(p.Examples, "\n"), `"`+name+`":`) {
-			t.Errorf("no spec in test/spectest/testdata has %s", name)
+			t.Errorf("no spec in internal/testing/spectest/testdata has %s", name)
 		}
 	}
 }
