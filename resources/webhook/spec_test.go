@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"os"
 	"reflect"
 	"strings"
 	"testing"
@@ -335,9 +336,13 @@ func TestDocsShowTheDefaults(t *testing.T) {
 		t.Errorf("the example of a stream: %v", err)
 	}
 	page.CheckFields(t, reflect.TypeFor[natslog.Spec]())
+	reference, err := os.ReadFile("../../docs/reference/delivery.md")
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, name := range []string{headerAttempt, headerTrace, headerDirective, headerOrigin} {
-		if !strings.Contains(strings.ToLower(page.Text), "`"+strings.ToLower(name)) {
-			t.Errorf("the page has no %s", name)
+		if !strings.Contains(string(reference), "`"+strings.ToLower(name)) {
+			t.Errorf("the reference of deliveries has no %s", name)
 		}
 	}
 }
