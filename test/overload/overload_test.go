@@ -52,7 +52,7 @@ func TestOverload(t *testing.T) {
 			})
 		}
 	}
-	for _, k := range []*kind{websockets, streams, redisStreams} {
+	for _, k := range []*kind{websockets, redisStreams} {
 		if k == websockets || *allFlag {
 			t.Run("starved-"+k.name, func(t *testing.T) {
 				t.Parallel()

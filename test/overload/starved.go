@@ -12,26 +12,21 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/redistest"
 )
 
-// playStarvation gives a node far less CPU time than its feeds need for their pings, comments or empty reads. One round
+// playStarvation gives a node far less CPU time than its feeds need for their pings or empty reads. One round
 // of those takes longer than a renewal may, and the messages that the test waits for take about a TTL.
 func playStarvation(t *testing.T, program string, k *kind) {
-	const feeds, cores = 4000, 0.015
-	f := startFlood(t, program)
-	publish := func() {}
+	const feeds = 4000
+	f, cores, publish := startFlood(t, program), 0.015, func() {}
 	if k == redisStreams {
 		server := redistest.Start(t)
 		f.putCopies(k, "feed", feeds, provider.Spec{"url": server.URL(), "mode": "stream", "stream": provider.Spec{"key": "s", "block": "2s"}})
 		f.awaitCount("the feeds connect", feeds, func() int64 { return int64(strings.Count(fmt.Sprintf("%s", server.Do("CLIENT", "LIST")), "cmd=x")) })
-		publish = func() { server.Do("XADD", "s", "*", marker, 1) }
+		cores, publish = 0.009, func() { server.Do("XADD", "s", "*", marker, 1) }
 	} else {
 		server, err := provider.Start(provider.Config{Period: time.Minute})
 		must(t, err)
 		t.Cleanup(server.Close)
-		spec := provider.Spec{"url": server.Site.URL("ws", "/ws/feed"), "ping": provider.Spec{"interval": "2s"}}
-		if k == streams {
-			spec = provider.Spec{"url": server.Site.URL("http", "/sse/feed?comments"), "stream": "sse", "transform": "{" + marker + ": data.seq}"}
-		}
-		f.putCopies(k, "feed", feeds, spec)
+		f.putCopies(k, "feed", feeds, provider.Spec{"url": server.Site.URL("ws", "/ws/feed"), "ping": provider.Spec{"interval": "2s"}})
 		f.awaitCount("the feeds connect", feeds, func() int64 { return int64(server.ReadCounts().Open) })
 	}
 

@@ -1,6 +1,7 @@
 package provider
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -98,18 +99,13 @@ func (s *Server) serveEvents(w http.ResponseWriter, r *http.Request) {
 	defer s.hold(new(closerFunc(cancel)))()
 	last, _ := strconv.Atoi(r.Header.Get("Last-Event-ID"))
 	w.Header().Set("Content-Type", "text/event-stream")
-	pause := s.Period
-	if pause == 0 || r.URL.Query().Has("comments") {
-		pause = time.Second
-	}
-	for seq, elapsed := last, time.Duration(0); ; elapsed += pause {
-		if elapsed == 0 || s.Period > 0 && elapsed%s.Period == 0 {
-			seq++
+	for seq := last + 1; ; seq++ {
+		if seq == last+1 || s.Period > 0 {
 			fmt.Fprintf(w, "id: %d\ndata: {\"seq\":%[1]d}\n\n", seq)
 		} else {
 			fmt.Fprint(w, ":\n")
 		}
-		if http.NewResponseController(w).Flush() != nil || times.Sleep(ctx, pause) != nil {
+		if http.NewResponseController(w).Flush() != nil || times.Sleep(ctx, cmp.Or(s.Period, time.Second)) != nil {
 			return
 		}
 	}

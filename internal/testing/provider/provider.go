@@ -3,7 +3,7 @@
 //
 //	/token         exchanges the refresh token ID.N, which works once, for an access token and ID.N+1
 //	/ws/ID         a websocket with numbered messages
-//	/sse/ID        a stream of server-sent events; with ?comments, it has one each second
+//	/sse/ID        a stream of server-sent events
 //	/poll/ID       a numbered document, padded to the parameter size
 //	/hook/ID       a webhook's receiver
 //	/sink/ID       an HTTP sink
