@@ -23,6 +23,8 @@ linters:
     - unused      # dead code
     - usetesting  # t.Context, t.TempDir and t.Setenv not used where they belong
   settings:
+    misspell:
+      ignore-rules: [mosquitto]
     forbidigo:
       analyze-types: true
       forbid:

@@ -20,7 +20,6 @@ import (
 	"github.com/drm-cluster/drm/internal/cli/specfile"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/lease"
 )
 
 func newPut(p process) *cobra.Command {
@@ -78,18 +77,10 @@ func newPut(p process) *cobra.Command {
 	return cmd
 }
 
-// warnOfUnservedKind warns if no node runs the kind of key. It reads only the nodes, because a snapshot grows with the
-// cluster. It ignores errors, because a user may be allowed only to write.
+// warnOfUnservedKind warns if no node runs the kind of key. It ignores errors, because a user may be allowed only to
+// write.
 func (o *operator) warnOfUnservedKind(ctx context.Context, key cluster.Key) {
-	var served []string
-	err := o.control.Store().List(ctx, lease.Range{Below: cluster.NodePath(""), Few: true}, func(b cluster.Batch) error {
-		for _, r := range b.Records {
-			var n cluster.Node
-			_ = json.Unmarshal(r.Value, &n) // a malformed key is no node
-			served = append(served, n.Kinds...)
-		}
-		return nil
-	})
+	served, err := o.control.ServedKinds(ctx)
 	if err == nil && !slices.Contains(served, key.Kind) {
 		o.warn(fmt.Sprintf("%s will not run until a node runs the kind %s%s", key, key.Kind, didYouMean(key.Kind, served)))
 	}

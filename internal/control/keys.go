@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -48,6 +49,16 @@ func (c *Client) ResourceKeys(ctx context.Context) (keys []cluster.Key, err erro
 // NodeIDs returns the ids of the nodes that are registered or cordoned, in order.
 func (c *Client) NodeIDs(ctx context.Context) ([]string, error) {
 	return c.listNames(ctx, cluster.NodePath(""), cluster.CordonPath(""))
+}
+
+// ServedKinds returns the kinds that each node runs. Unlike a snapshot, it reads only the nodes.
+func (c *Client) ServedKinds(ctx context.Context) (kinds []string, err error) {
+	err = c.listRange(ctx, lease.Range{Below: cluster.NodePath(""), Few: true}, func(r cluster.Record) {
+		var n cluster.Node
+		_ = json.Unmarshal(r.Value, &n) // a malformed key is no node
+		kinds = append(kinds, n.Kinds...)
+	})
+	return kinds, err
 }
 
 // Topics returns the topics that have events, in order.

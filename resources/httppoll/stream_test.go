@@ -109,63 +109,68 @@ func TestUnnamedEventIsLogged(t *testing.T) {
 	}
 }
 
+// Patterns of a gap, and of an id that drm has generated.
+const gapPattern, generatedID = `gap-\S+={[^}]*}`, `\d+-\d+`
+
+// streamConnections has the events of two connections, and what must become of them.
+var streamConnections = map[string]struct {
+	fields, first, second  string
+	want, resume, wantText string // the output; the second request's Last-Event-ID and query; the last error
+}{
+	"resumed":           {first: "id: 1\ndata: 1\n\nid: 2\ndata: cut", second: "id: 2\ndata: 2\n\n", want: "1=1 2=2", resume: "1"},
+	"no-ids":            {first: "data: 1\n\n", second: "data: 1\n\n", want: generatedID + "=1 " + gapPattern + " " + generatedID + "=1"},
+	"no-gaps":           {fields: `, "emit_gaps": false`, first: ":\n", second: "id: 1\ndata: 1\n\n", want: "1=1"},
+	"jumped":            {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "id: 9\ndata: 9\n\n", want: "1=1 2=2 " + gapPattern + " 9=9", resume: "2"},
+	"random-ids":        {first: "id: 7f3a\ndata: 1\n\n", second: "id: c0de\ndata: 2\n\n", want: "7f3a=1 " + gapPattern + " c0de=2", resume: "7f3a"},
+	"no-id-first":       {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "data: 8\n\nid: 9\ndata: 9\n\n", want: "1=1 2=2 " + gapPattern + " " + generatedID + "=8 9=9", resume: "2"},
+	"bare-id-jumps":     {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "id: 9\n\n", want: "1=1 2=2 " + gapPattern, resume: "2"},
+	"bare-id-continues": {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "id: 3\n\n", want: "1=1 2=2", resume: "2"},
+	"misspelled-id":     {fields: `, "stream": "sse", "id": "data.di"`, first: "id: 1\ndata: {}\n\n", second: "id: 2\ndata: {}\n\n", want: "1={} 2={}", resume: "1", wantText: "check the spelling"},
+	"event-names": {
+		fields: `, "stream": "sse", "items": "event == 'put' ? data : []", "cursor": {"param": "since", "extract": "event"}, "error": "event == 'cancel' ? 'overloaded' : nil"`,
+		first:  "event: put\ndata: [\"a\"]\n\nevent: mark\ndata: [2]\n\n", second: "event: cancel\ndata: null\n\n",
+		want: generatedID + `="a"`, resume: "since=mark", wantText: "overloaded",
+	},
+	"farewell": {
+		fields: `, "filter": "event == ''"`, first: "id: 1\ndata: 1\n\nevent: bye\ndata: 0\n\n", second: "event: hi\ndata: 0\n\nid: 2\ndata: 2\n\n",
+		want: "1=1 2=2", resume: "1",
+	},
+	"farewell-among-items": {
+		fields: `, "emit": "items", "id": "data", "filter": "event == ''"`, first: "id: 1\ndata: 1\n\nevent: bye\ndata: 0\n\n",
+		second: "event: hi\ndata: 0\n\nid: 2\ndata: 2\n\n", want: "1=1 2=2", resume: "1",
+	},
+	"farewell-after-no-id": {
+		fields: `, "filter": "event == ''"`, first: "id: 1\ndata: 1\n\ndata: 8\n\nevent: bye\ndata: 0\n\n", second: "id: 2\ndata: 2\n\n",
+		want: "1=1 " + generatedID + "=8 " + gapPattern + " 2=2", resume: "1",
+	},
+	"only-id": {first: "id: 1\ndata: 1\n\nid: 5\n\n", want: "1=1", resume: "5"},
+	"device": {
+		fields: `, "transform": "event + id"`, first: "id: oven\nevent: a\ndata\n\nid: oven\nevent: b\ndata\n\n",
+		want: `oven="aoven" ` + generatedID + `="boven"`, resume: "oven",
+	},
+	"items": {
+		fields: `, "emit": "items", "items": "data.list", "id": "data", "filter": "data != 2"`, first: "id: a\ndata: {\"list\": [1, 2]}\n\n",
+		second: "id: b\ndata: hello\n\nid: c\ndata: {\"list\": [1, 3]}\n\n", want: "1=1 " + gapPattern + " 3=3", resume: "a", wantText: "lost a message",
+	},
+	"own-id": {fields: `, "stream": "sse", "id": "data.id"`, first: "id: 1\ndata: {\"id\":7}\n\nid: 2\ndata: {}\n\n", want: `7={"id":7} 2={}`, resume: "2"},
+	"items-twice": {
+		fields: `, "stream": "sse", "items": "data", "id": "data.id"`, first: "id: 1\ndata: [{\"id\":7}, {}]\n\nid: 2\ndata: {\"id\":7}\n\n",
+		want: `7={"id":7} ` + generatedID + `={} 7={"id":7}`, resume: "2",
+	},
+	"xml": {fields: `, "format": "xml", "transform": "data.a"`, first: "id: 1\ndata: <a>x</a>\n\n", want: `1="x"`, resume: "1"},
+	"cursor": {
+		fields: `, "stream": "lines", "format": "jsonl", "cursor": {"param": "since", "extract": "data.seq"}, "transform": "data.seq"`,
+		first:  "{\"seq\": 1}\r\n\r\n{\"seq\": 2}\n{\"seq\"", want: generatedID + "=1 " + generatedID + "=2", resume: "since=2",
+	},
+	"error": {
+		fields: `, "error": "data.error"`, first: "id: 1\ndata: 1\n\n", second: "id: 2\ndata: 2\n\ndata: {\"error\": \"overloaded\"}\n\ndata: 3\n\n",
+		want: "1=1 2=2", resume: "1", wantText: "overloaded",
+	},
+}
+
 func TestStreamConnections(t *testing.T) {
-	const gap, generated = `gap-\S+={[^}]*}`, `\d+-\d+`
 	rig := newRig(t)
-	for name, c := range map[string]struct {
-		fields, first, second  string
-		want, resume, wantText string // the output; the second request's Last-Event-ID and query; the last error
-	}{
-		"resumed":           {first: "id: 1\ndata: 1\n\nid: 2\ndata: cut", second: "id: 2\ndata: 2\n\n", want: "1=1 2=2", resume: "1"},
-		"no-ids":            {first: "data: 1\n\n", second: "data: 1\n\n", want: generated + "=1 " + gap + " " + generated + "=1"},
-		"no-gaps":           {fields: `, "emit_gaps": false`, first: ":\n", second: "id: 1\ndata: 1\n\n", want: "1=1"},
-		"jumped":            {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "id: 9\ndata: 9\n\n", want: "1=1 2=2 " + gap + " 9=9", resume: "2"},
-		"random-ids":        {first: "id: 7f3a\ndata: 1\n\n", second: "id: c0de\ndata: 2\n\n", want: "7f3a=1 " + gap + " c0de=2", resume: "7f3a"},
-		"no-id-first":       {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "data: 8\n\nid: 9\ndata: 9\n\n", want: "1=1 2=2 " + gap + " " + generated + "=8 9=9", resume: "2"},
-		"bare-id-jumps":     {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "id: 9\n\n", want: "1=1 2=2 " + gap, resume: "2"},
-		"bare-id-continues": {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "id: 3\n\n", want: "1=1 2=2", resume: "2"},
-		"misspelled-id":     {fields: `, "stream": "sse", "id": "data.di"`, first: "id: 1\ndata: {}\n\n", second: "id: 2\ndata: {}\n\n", want: "1={} 2={}", resume: "1", wantText: "check the spelling"},
-		"event-names": {
-			fields: `, "stream": "sse", "items": "event == 'put' ? data : []", "cursor": {"param": "since", "extract": "event"}, "error": "event == 'cancel' ? 'overloaded' : nil"`,
-			first:  "event: put\ndata: [\"a\"]\n\nevent: mark\ndata: [2]\n\n", second: "event: cancel\ndata: null\n\n",
-			want: generated + `="a"`, resume: "since=mark", wantText: "overloaded",
-		},
-		"farewell": {
-			fields: `, "filter": "event == ''"`, first: "id: 1\ndata: 1\n\nevent: bye\ndata: 0\n\n", second: "event: hi\ndata: 0\n\nid: 2\ndata: 2\n\n",
-			want: "1=1 2=2", resume: "1",
-		},
-		"farewell-among-items": {
-			fields: `, "emit": "items", "id": "data", "filter": "event == ''"`, first: "id: 1\ndata: 1\n\nevent: bye\ndata: 0\n\n",
-			second: "event: hi\ndata: 0\n\nid: 2\ndata: 2\n\n", want: "1=1 2=2", resume: "1",
-		},
-		"farewell-after-no-id": {
-			fields: `, "filter": "event == ''"`, first: "id: 1\ndata: 1\n\ndata: 8\n\nevent: bye\ndata: 0\n\n", second: "id: 2\ndata: 2\n\n",
-			want: "1=1 " + generated + "=8 " + gap + " 2=2", resume: "1",
-		},
-		"only-id": {first: "id: 1\ndata: 1\n\nid: 5\n\n", want: "1=1", resume: "5"},
-		"device": {
-			fields: `, "transform": "event + id"`, first: "id: oven\nevent: a\ndata\n\nid: oven\nevent: b\ndata\n\n",
-			want: `oven="aoven" ` + generated + `="boven"`, resume: "oven",
-		},
-		"items": {
-			fields: `, "emit": "items", "items": "data.list", "id": "data", "filter": "data != 2"`, first: "id: a\ndata: {\"list\": [1, 2]}\n\n",
-			second: "id: b\ndata: hello\n\nid: c\ndata: {\"list\": [1, 3]}\n\n", want: "1=1 " + gap + " 3=3", resume: "a", wantText: "lost a message",
-		},
-		"own-id": {fields: `, "stream": "sse", "id": "data.id"`, first: "id: 1\ndata: {\"id\":7}\n\nid: 2\ndata: {}\n\n", want: `7={"id":7} 2={}`, resume: "2"},
-		"items-twice": {
-			fields: `, "stream": "sse", "items": "data", "id": "data.id"`, first: "id: 1\ndata: [{\"id\":7}, {}]\n\nid: 2\ndata: {\"id\":7}\n\n",
-			want: `7={"id":7} ` + generated + `={} 7={"id":7}`, resume: "2",
-		},
-		"xml": {fields: `, "format": "xml", "transform": "data.a"`, first: "id: 1\ndata: <a>x</a>\n\n", want: `1="x"`, resume: "1"},
-		"cursor": {
-			fields: `, "stream": "lines", "format": "jsonl", "cursor": {"param": "since", "extract": "data.seq"}, "transform": "data.seq"`,
-			first:  "{\"seq\": 1}\r\n\r\n{\"seq\": 2}\n{\"seq\"", want: generated + "=1 " + generated + "=2", resume: "since=2",
-		},
-		"error": {
-			fields: `, "error": "data.error"`, first: "id: 1\ndata: 1\n\n", second: "id: 2\ndata: 2\n\ndata: {\"error\": \"overloaded\"}\n\ndata: 3\n\n",
-			want: "1=1 2=2", resume: "1", wantText: "overloaded",
-		},
-	} {
+	for name, c := range streamConnections {
 		s := serve(t, nil)
 		h := rig.startPoller(name, s.spec(t, c.fields))
 		for _, text := range []string{c.first, c.second} {

@@ -49,7 +49,7 @@ var busyMutants = []mutant{
 	},
 	{
 		rule: "An overloaded node keeps its connections.", broken: "a late pong counts as silence",
-		edits: []edit{{"internal/base/limit/cpu.go", "5 * time.Second, 12", "5 * time.Second, 0"}},
+		edits: []edit{{"internal/base/limit/cpu.go", "MaxOvertimes = 12", "MaxOvertimes = 0"}},
 		in:    "resources/websocket", test: "TestOverloadExtendsTheReadDeadline", output: `want the late byte`,
 	},
 	{

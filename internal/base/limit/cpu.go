@@ -31,7 +31,10 @@ const (
 
 // A read that times out on an overloaded node gets Overtime, up to MaxOvertimes times. Its data may have arrived
 // unnoticed, and a reconnect would add to the load.
-const Overtime, MaxOvertimes = 5 * time.Second, 12
+const (
+	Overtime     = 5 * time.Second
+	MaxOvertimes = 12
+)
 
 // CPU knows whether a node lacks CPU time, from how long work waits in the process's run queue and for its Pacers. A
 // node has one, across its terms. It is safe for concurrent use. A nil *CPU lacks nothing.
