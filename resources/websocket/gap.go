@@ -23,7 +23,7 @@ func (s *session) openGap(cause *failure) {
 		from, caughtUpAt = times.Earlier(from, s.heardAt), times.Earlier(caughtUpAt, s.heardAt)
 	}
 	uptime := time.Since(s.openedAt)
-	s.resume.markDisconnected(caughtUpAt, uptime, s.gap == nil || uptime >= time.Duration(s.spec.Reconnect.StableAfter))
+	s.resume.markDisconnected(caughtUpAt, uptime, s.gap == nil || uptime >= pipeline.QuietWait)
 	if s.gap == nil { // otherwise this connection has never worked
 		s.gap, s.gapIsCertain = &resources.Gap{From: from, Reason: cause.Error()}, false
 	}

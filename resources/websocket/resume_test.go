@@ -17,6 +17,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/internal/testing/wait"
@@ -369,6 +370,29 @@ func TestRefusedSessionExpires(t *testing.T) {
 		"reconnect": {"initial": "100ms", "max": "100ms"}, "resume": {"capture": {"session": "data.session"}, "max_age": "1s", "send": {"op": "resume"}}`})
 	receive(t, began, "no session")
 	receive(t, began, "no second session")
+}
+
+// A quiet feed keeps its cursor, although a proxy ends each connection before reconnect.stable_after.
+func TestQuietSessionOutlivesShortConnections(t *testing.T) {
+	t.Parallel()
+	s := newStateFixture(t)
+	asked := make(chan string, 100)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		request := fmt.Sprint(readJSON(t, conn))
+		if asked <- request; request == "map[op:identify]" {
+			writeTexts(conn, `{"n":1}`)
+			return
+		}
+		time.Sleep(pipeline.QuietWait + 500*time.Millisecond)
+	})
+	launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "subscribe": [{"op": "identify"}],
+		"reconnect": {"initial": "1500ms", "max": "1500ms", "jitter": "none"},
+		"resume": {"capture": {"n": "data.n"}, "max_age": "2900ms", "send": {"op": "resume"}}`})
+	for i, want := range []string{"map[op:identify]", "map[op:resume]", "map[op:resume]"} {
+		if got := receive(t, asked, "no connection"); got != want {
+			t.Fatalf("connection %d sent %s, want %s", i+1, got, want)
+		}
+	}
 }
 
 // After a crash, another node resumes a session that was idle for longer than max_age, because the connection was up
