@@ -147,13 +147,13 @@ func (r *round) checkShift(from *bookmark, p *page) error {
 
 // chooseBookmark returns where to continue after the current page of w has failed. This poll has begun at from, and has
 // read count pages, up to last. That page is read again if a shift of the list would lose items for good: while they are
-// skipped, and with a cursor unless the server's quota may be a single page.
+// skipped, and with a cursor.
 func (r *round) chooseBookmark(from, last *bookmark, w *paging.Pager, count int) bookmark {
 	mark := bookmark{pager: *w, failedAt: w.Number, tally: r.out.tally}
 	switch {
 	case count == 0 && from != nil:
 		mark.fingerprint, mark.failedAt = from.fingerprint, max(w.Number, from.failedAt)
-	case count > 0 && r.record.Skipping, count > 1 && !r.spec.Cursor.Extract.Empty():
+	case count > 0 && (r.record.Skipping || !r.spec.Cursor.Extract.Empty()):
 		mark.pager, mark.fingerprint, mark.tally = last.pager, last.fingerprint, last.tally
 	}
 	return mark
@@ -169,7 +169,7 @@ func (r *round) interruptPass(failure *pull.Trouble, from *bookmark, mark bookma
 		r.out.store.record.bookmark = nil
 		// Not wrapped: an invalid page token is no reason to reset the cursor.
 		failure.Err = errors.New(failure.Error() + "; the next poll begins at the first page")
-	case mark.failedAt > 1 && !isInvalid:
+	case mark.pager.Number > 1 && !isInvalid:
 		r.poller.interrupted = &mark
 	}
 }

@@ -207,7 +207,7 @@ func TestCursor(t *testing.T) {
 	}{
 		{status(502), "/l?since=5", "", false},
 		{only(`{"l": [6], "at": 6, "n": "x"}`, 502), "/l?since=5 /l?since=5&p=x", "6", false},
-		{only(`{"l": [6], "at": 6, "n": "x"}`, 304), "/l?since=5&p=x", "", false},
+		{only(`{"l": [6], "at": 6, "n": "x"}`, 304), "/l?since=5 /l?since=5&p=x", "", false},
 		{respondWith(`{"l": [6], "at": {}}`), "/l?since=5", "", false},
 		{nil, "/l?since=5 /l?since=5&p=x /l?since=5&p=y", "7", true},
 		{nil, "/l?since=7", "", true},
@@ -521,6 +521,7 @@ func TestRateLimitBetweenPages(t *testing.T) {
 			switch event {
 			case "single-pages":
 				quota = 1
+				fallthrough
 			case "no-cursor":
 				fields = `, "emit": "items", "items": "data.list", "id": "data", "dedupe": {"max": 1}, "pagination": {` + paginations[i/2] + `}`
 			}
@@ -547,6 +548,21 @@ func TestRateLimitBetweenPages(t *testing.T) {
 			}
 			expectNumbers(t, id, append(got, rig.pollWithQuota(h, list, 100)...), 1, 20)
 		}
+	}
+}
+
+// The cursor passes no item that moves to an earlier page while the poll waits, however few pages an attempt has read.
+func TestShiftAfterASinglePage(t *testing.T) {
+	rig := newRig(t)
+	for i, quotas := range [][]int{{1}, {1, 1}, {2, 1}} {
+		list := &pagedList{last: 6}
+		h := rig.startPoller(fmt.Sprint("a", i), serve(t, list.ServeHTTP).spec(t, list.fields(paginations[0])))
+		var got []string
+		for _, quota := range quotas {
+			got = append(got, rig.pollWithQuota(h, list, quota)...)
+		}
+		list.set(&list.deleted, 1)
+		expectNumbers(t, fmt.Sprint(quotas), append(got, rig.pollWithQuota(h, list, 100)...), 1, 6)
 	}
 }
 
