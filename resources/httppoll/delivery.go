@@ -43,6 +43,7 @@ type delivery struct {
 	refresh        []uint64        // keys to add to the window without delivering them
 	unflushed      int             // messages and gaps queued since the last delivery
 	unflushedBytes int             // of their data
+	continues      bool            // an earlier poll has read the first pages
 	tally
 
 	// watermark is that of a stream. It is nil for a poll, which can't know since when the server has had an item.
@@ -198,7 +199,11 @@ func (d *delivery) chooseKey(p *page, item any, id string) string {
 // loadKnown builds d.known from the dedupe window and the unsettled items, on first use.
 func (d *delivery) loadKnown() {
 	if d.known == nil {
-		d.known = d.store.window.knownItems(d.startedAt, d.record.Length)
+		window, stale := d.store.window, d.store.window.stale
+		d.known = window.knownItems(d.startedAt, d.record.Length)
+		if d.continues { // segments that have become stale since may have the items of the first pages
+			window.stale = stale
+		}
 		for _, i := range d.store.unsettled {
 			d.known[i.key] = false
 		}

@@ -54,7 +54,7 @@ func (r *round) readPages() error {
 		*w, read = from.pager, max(read, from.pager.Number)
 	}
 	if from != nil && from.failedAt > 0 {
-		r.out.tally, r.record.At = from.tally, w.StartedAt().UTC().Truncate(time.Second)
+		r.out.tally, r.out.continues, r.record.At = from.tally, true, w.StartedAt().UTC().Truncate(time.Second)
 	}
 	r.lastPage = r.spec.Pagination.MaxPages
 	if !r.spec.Cursor.Extract.Empty() {

@@ -566,6 +566,22 @@ func TestShiftAfterASinglePage(t *testing.T) {
 	}
 }
 
+// The items of the pages before a failure are still remembered after the poll that continues there.
+func TestContinuedPollForgetsNoItem(t *testing.T) {
+	rig := newRig(t)
+	list := &pagedList{last: 6}
+	h := rig.startPoller("a", serve(t, list.ServeHTTP).spec(t,
+		`, "emit": "items", "items": "data.list", "id": "data", "pagination": {`+paginations[0]+`}`))
+	got := rig.pollWithQuota(h, list, 2)
+	for _, s := range h.store.window.segments {
+		s.createdAt = s.createdAt.Add(-2 * h.store.window.ttl)
+	}
+	for range 2 {
+		got = append(got, rig.pollWithQuota(h, list, 100)...)
+	}
+	expectNumbers(t, "a", got, 1, 6)
+}
+
 // A page that always fails doesn't hide the news on the first page.
 func TestFailingPageLeadsBackToTheFirst(t *testing.T) {
 	rig := newRig(t)
