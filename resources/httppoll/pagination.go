@@ -147,13 +147,14 @@ func (r *round) checkShift(from *bookmark, p *page) error {
 
 // chooseBookmark returns where to continue after the current page of w has failed. This poll has begun at from, and has
 // read count pages, up to last. That page is read again if a shift of the list would lose items for good: while they are
-// skipped, and with a cursor.
+// skipped, and with a cursor. A single page that has issued a token is not, because some APIs allow one request a minute.
 func (r *round) chooseBookmark(from, last *bookmark, w *paging.Pager, count int) bookmark {
 	mark := bookmark{pager: *w, failedAt: w.Number, tally: r.out.tally}
 	switch {
 	case count == 0 && from != nil:
 		mark.fingerprint, mark.failedAt = from.fingerprint, max(w.Number, from.failedAt)
-	case count > 0 && (r.record.Skipping || !r.spec.Cursor.Extract.Empty()):
+	case count > 0 && r.record.Skipping,
+		count > 0 && !r.spec.Cursor.Extract.Empty() && (count > 1 || r.spec.Pagination.Type != paging.ByToken):
 		mark.pager, mark.fingerprint, mark.tally = last.pager, last.fingerprint, last.tally
 	}
 	return mark

@@ -207,7 +207,7 @@ func TestCursor(t *testing.T) {
 	}{
 		{status(502), "/l?since=5", "", false},
 		{only(`{"l": [6], "at": 6, "n": "x"}`, 502), "/l?since=5 /l?since=5&p=x", "6", false},
-		{only(`{"l": [6], "at": 6, "n": "x"}`, 304), "/l?since=5 /l?since=5&p=x", "", false},
+		{only(`{"l": [6], "at": 6, "n": "x"}`, 304), "/l?since=5&p=x", "", false},
 		{respondWith(`{"l": [6], "at": {}}`), "/l?since=5", "", false},
 		{nil, "/l?since=5 /l?since=5&p=x /l?since=5&p=y", "7", true},
 		{nil, "/l?since=7", "", true},
@@ -520,7 +520,9 @@ func TestRateLimitBetweenPages(t *testing.T) {
 			quota := 3
 			switch event {
 			case "single-pages":
-				quota = 1
+				if quota = 1; i/2 == 1 { // tokens also allow a cursor
+					break
+				}
 				fallthrough
 			case "no-cursor":
 				fields = `, "emit": "items", "items": "data.list", "id": "data", "dedupe": {"max": 1}, "pagination": {` + paginations[i/2] + `}`

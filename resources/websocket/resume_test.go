@@ -383,7 +383,7 @@ func TestQuietSessionOutlivesShortConnections(t *testing.T) {
 			writeTexts(conn, `{"n":1}`)
 			return
 		}
-		time.Sleep(pipeline.QuietWait + 500*time.Millisecond)
+		elapse(pipeline.QuietWait + 500*time.Millisecond)
 	})
 	launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "subscribe": [{"op": "identify"}],
 		"reconnect": {"initial": "1500ms", "max": "1500ms", "jitter": "none"},
