@@ -17,6 +17,7 @@ type triggers struct {
 	page      *state.Page
 	asked     <-chan struct{}
 	servedRev int64     // of the last request that has had its poll; the page may still list it
+	isOwed    bool      // a request has arrived during failures
 	notBefore time.Time // by min_interval, and by the delay that the server has requested
 }
 
@@ -56,12 +57,19 @@ func (l *Loop) awaitPoll() error {
 	}
 }
 
-// pollAndAnswer is Poll, and then deletes the request that the poll has served.
+// pollAndAnswer is Poll, and then deletes the request that the poll has served. The first poll to succeed after a failure
+// may only have read the remaining pages, so a request from that time gets another.
 func (l *Loop) pollAndAnswer(poll func(began time.Time) (Outcome, error)) error {
-	ask, isAsked := l.triggers.pending()
-	if err := l.Poll(poll); err != nil || !isAsked {
+	t := &l.triggers
+	ask, isAsked := t.pending()
+	t.isOwed = t.isOwed || isAsked && l.schedule.failures > 0 && !l.isStreaming()
+	err := l.Poll(poll)
+	if t.isOwed && l.schedule.failures == 0 {
+		t.isOwed, l.nextPollAt = false, times.Earlier(l.nextPollAt, t.notBefore)
+	}
+	if err != nil || !isAsked {
 		return err
 	}
-	l.triggers.servedRev = ask.Rev
-	return l.triggers.page.Answer(l.claim.Held, ask)
+	t.servedRev = ask.Rev
+	return t.page.Answer(l.claim.Held, ask)
 }

@@ -57,7 +57,7 @@ func TestTriggers(t *testing.T) {
 	}{
 		"idle":          {triggers: []float64{10, 20}, want: "[10s 20s]"},
 		"during a poll": {triggers: []float64{10, 10.2, 10.4, 10.6}, want: "[10s 13s]"},
-		"after a 500":   {triggers: []float64{10}, first: newTrouble("500"), want: "[10s]"},
+		"after a 500":   {triggers: []float64{10}, first: newTrouble("500"), want: "[10s 13s]"},
 		"after a 429":   {triggers: []float64{10}, first: &Trouble{State: StateThrottled, Err: errors.New("429")}, want: "[]"},
 		"poll interval": {triggers: []float64{10}, asked: time.Minute, want: "[1m0s]"},
 	} {
