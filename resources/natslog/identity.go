@@ -38,14 +38,14 @@ func (s *Stream) checkRewind(ctx context.Context, nc *nats.Conn, state jetstream
 	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
 	seen := s.checkpoint
-	kept, hasNews := min(seen.LastSeq, state.LastSeq), !seen.LastTime.IsZero() && state.LastTime.After(seen.LastTime)
+	kept, hasNews := min(seen.LastSeq, state.LastSeq), !seen.SeenAt.IsZero() && state.LastTime.After(seen.SeenAt)
 	for low, high, at := max(state.FirstSeq, 1), kept, kept; hasNews && low <= high; at = low + (high-low)/2 {
 		switch m, err := s.getMessage(ctx, nc, getRequest{Seq: at, Next: ">"}); {
 		case err != nil:
 			return err
 		case m == nil || m.Seq > high:
 			high = at - 1
-		case m.Time.After(seen.LastTime):
+		case m.Time.After(seen.SeenAt):
 			high, kept = at-1, m.Seq-1
 		default:
 			low = m.Seq + 1
@@ -101,5 +101,5 @@ func (s *Stream) adoptStream(info *jetstream.StreamInfo, delivered uint64) {
 // recordNewest records that the stream has reached a sequence and a time.
 func (s *Stream) recordNewest(seq uint64, at time.Time) {
 	c := &s.checkpoint
-	c.LastSeq, c.LastTime = max(c.LastSeq, seq), times.Later(c.LastTime, at)
+	c.LastSeq, c.LastTime, c.SeenAt = max(c.LastSeq, seq), times.Later(c.LastTime, at), times.Later(c.SeenAt, at)
 }

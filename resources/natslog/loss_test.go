@@ -269,3 +269,32 @@ func TestQuietReaderSurveysRarely(t *testing.T) {
 		}
 	}
 }
+
+// An interest stream skips a message that no consumer wants. It takes the time of that from a coarse clock, so its last
+// time can be earlier than the messages before.
+func TestEarlyLastTimeIsNoLoss(t *testing.T) {
+	t.Parallel()
+	for _, isOld := range []bool{false, true} {
+		t.Run(fmt.Sprint("checkpoint of 0.6: ", isOld), func(t *testing.T) {
+			t.Parallel()
+			r := newRigOn(t, natstest.Start(t))
+			config := jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}, Retention: jetstream.InterestPolicy}
+			if _, err := r.js.CreateStream(t.Context(), config); err != nil {
+				t.Fatal(err)
+			}
+			s := r.open(onlyEU)
+			r.poll(s, 0)
+			r.publish("orders.eu", 0, 3)
+			r.publish("orders.us", 3, 4)
+			r.poll(s, 0)
+			if c := &s.checkpoint; isOld {
+				*c = checkpoint.Stream{Created: c.Created, LastSeq: c.LastSeq, LastTime: c.LastTime, Subjects: c.Subjects}
+			}
+			r.publish("orders.eu", 4, 5)
+			s = r.restart(s, onlyEU)
+			if losses := r.poll(s, 1); losses != nil {
+				t.Errorf("got the losses %v; want none", losses)
+			}
+		})
+	}
+}

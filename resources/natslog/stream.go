@@ -278,7 +278,7 @@ func (s *Stream) processReceived() error {
 			return fmt.Errorf("read from stream %s: %w", s.spec.Stream, err)
 		}
 		seq := meta.Sequence.Stream
-		if c := &s.checkpoint; seq <= c.LastSeq && meta.Timestamp.After(c.LastTime) && !c.LastTime.IsZero() {
+		if c := &s.checkpoint; seq <= c.LastSeq && meta.Timestamp.After(c.SeenAt) && !c.SeenAt.IsZero() {
 			return fmt.Errorf("read from stream %s: sequence %d has a new message", s.spec.Stream, seq) // see checkRewind
 		}
 		if missing := meta.Sequence.Consumer != s.session.delivered+1; missing && seq > s.last+1 {

@@ -149,6 +149,7 @@ func (s *Stream) inspectStream(ctx context.Context, checksEnd bool) (*jetstream.
 func (s *Stream) recordState(info *jetstream.StreamInfo) {
 	c, limits, state := &s.checkpoint, info.Config, info.State
 	s.recordNewest(state.LastSeq, state.LastTime)
+	c.SeenAt = times.Later(c.SeenAt, info.TimeStamp) // NATS 2.9 sends none
 	c.KeepsAcked = limits.Retention == jetstream.LimitsPolicy
 	switch {
 	case !s.isFiltered():

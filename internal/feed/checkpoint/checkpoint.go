@@ -24,6 +24,9 @@ type Stream struct {
 	Created  time.Time `json:"created"`            // of the stream, as the server last reported it
 	LastSeq  uint64    `json:"last_seq,string"`    // the highest sequence seen
 	LastTime time.Time `json:"last_time,omitzero"` // the latest time of a message seen, on the server's clock
+	// SeenAt is when the stream was last seen, on the server's clock. No message up to LastSeq is later. That is not true
+	// of LastTime: if a stream's last sequence has no message, the server reports an earlier time for it, or none.
+	SeenAt time.Time `json:"seen_at,omitzero"`
 
 	Consumed uint64 `json:"consumed,string"` // the furthest position of the webhook
 	Through  uint64 `json:"through,string"`
