@@ -339,7 +339,7 @@ var nodeSituations = []situation{
 	},
 	{
 		// Only a bug stalls the loop. The alert's other cause is that Prometheus' clock is ahead.
-		section: "DrmLoopStuck", cause: func(*site) {}, adapt: []string{"time()", "(time() + 60)"},
+		section: "DrmLoopStuck", cause: func(*site) {}, adapt: []string{"timestamp(", "60 + timestamp("},
 		steps: []step{{command: "/debug/pprof/goroutine?debug=2", want: `cluster\.\(\*Loop\)`}},
 	},
 }

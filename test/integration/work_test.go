@@ -136,7 +136,7 @@ func TestWorkBadCommandsBlockNoOthers(t *testing.T) {
 	w.writeFile("unread.script", "idle")
 	w.putSpec("unread", `{"text":"`+strings.Repeat("a", 200_000)+`"}`) // more than a pipe holds
 	cases := map[string]struct{ script, row string }{
-		"garbage":   {`save '{"n":1}'; exec yes >$DRM_SAVE`, "$DRM_SAVE: invalid character"},
+		"garbage":   {`save '{"n":1}'; exec yes >$DRM_SAVE`, "$DRM_SAVE: a value is not an object"},
 		"array":     {`save '[1]'; idle`, "$DRM_SAVE: a value is not an object"},
 		"truncated": {`save '{"n":'`, "$DRM_SAVE: unexpected EOF"},
 		"endless":   {`exec >$DRM_SAVE; printf '{"a":"'; exec tr '\0' a </dev/zero`, "larger than 1 MiB"},
