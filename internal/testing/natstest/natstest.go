@@ -7,8 +7,10 @@ package natstest
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
 	"net/url"
+	"strconv"
 	"testing"
 	"time"
 
@@ -49,6 +51,8 @@ func Start(t testing.TB, configure ...func(*server.Options)) *Server {
 // Start restarts a stopped server with its previous data and port.
 func (s *Server) Start(t testing.TB) {
 	t.Helper()
+	address := net.JoinHostPort(s.Options.Host, strconv.Itoa(s.Options.Port))
+	wait.Until(t, address+" is free", func() bool { return ports.IsFree(address) })
 	var err error
 	s.server, err = server.NewServer(s.Options)
 	if err != nil {
@@ -57,7 +61,7 @@ func (s *Server) Start(t testing.TB) {
 	s.server.Start()
 	if !s.server.ReadyForConnections(readyTimeout) {
 		s.Stop()
-		t.Fatalf("the NATS server on %v was not ready within %s", s.server.Addr(), readyTimeout)
+		t.Fatalf("the NATS server on %s was not ready within %s", address, readyTimeout)
 	}
 	s.URL = "nats://" + s.server.Addr().String()
 	if s.Options.TLSConfig != nil {

@@ -46,6 +46,16 @@ func Reserve(ip string) (address string, release func(), err error) {
 	return "", nil, fmt.Errorf("find a free port: %w", err)
 }
 
+// IsFree reports whether a server can listen on address. After a server in this process has stopped, that takes as long
+// as a child process has a copy of its socket; see stopListening.
+func IsFree(address string) bool {
+	l, err := net.Listen("tcp", address)
+	if err == nil {
+		stopListening(l.(*net.TCPListener))
+	}
+	return err == nil
+}
+
 // stopListening frees a port immediately. Close alone is not enough: a process that another test has just forked holds
 // a copy of the socket until it calls exec.
 func stopListening(l *net.TCPListener) {
