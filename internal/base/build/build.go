@@ -2,6 +2,7 @@
 package build
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"io"
@@ -12,6 +13,12 @@ import (
 	"strings"
 )
 
+// Release is the number of this source. It ends in "-dev" in every commit but that of the release itself; see
+// CONTRIBUTING.md.
+const Release = "0.7.0-dev"
+
+const module = "github.com/drm-cluster/drm"
+
 // Build is the build information that the Go toolchain embeds in a program.
 type Build struct {
 	Version  string `json:"version"`
@@ -19,6 +26,8 @@ type Build struct {
 	Modified bool   `json:"modified,omitempty"` // the source had uncommitted changes
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
+
+	tag string // of the source, if it has one
 }
 
 // Current returns the build information of the running program.
@@ -27,7 +36,7 @@ func Current() Build {
 	if !ok {
 		info = &debug.BuildInfo{}
 	}
-	return fromBuildInfo(info)
+	return fromBuildInfo(info, Release)
 }
 
 // Identify returns version with a hash of the running binary's start, which has Go's build ID. Two builds thus differ
@@ -41,15 +50,14 @@ func Identify(version string) string {
 	return fmt.Sprintf("%s %.8x", version, hash.Sum(nil))
 }
 
-// pseudoVersion matches the end of a Go pseudo-version, and captures its commit hash.
-var pseudoVersion = regexp.MustCompile(`-(?:0\.)?\d{14}-([0-9a-f]{12})$`)
+// pseudoVersion matches the end of a Go pseudo-version, and captures its time and commit hash.
+var pseudoVersion = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{12})$`)
 
-// fromBuildInfo extracts the version and revision from the toolchain's build information.
-func fromBuildInfo(info *debug.BuildInfo) Build {
+// fromBuildInfo extracts the version and revision from the toolchain's build information. A program of drm's own module
+// has the version of its git tag, or else release, to which a build between releases adds its commit. Any other program
+// has the version that Go has given to it.
+func fromBuildInfo(info *debug.BuildInfo, release string) Build {
 	b := Build{Version: "devel", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
-	if v := info.Main.Version; v != "" && v != "(devel)" {
-		b.Version = v
-	}
 	for _, s := range info.Settings {
 		switch s.Key {
 		case "vcs.revision":
@@ -58,10 +66,23 @@ func fromBuildInfo(info *debug.BuildInfo) Build {
 			b.Modified = s.Value == "true"
 		}
 	}
-	// A module that go install fetched has no VCS information, but its pseudo-version names the commit.
-	version, _, _ := strings.Cut(b.Version, "+")
-	if named := pseudoVersion.FindStringSubmatch(version); named != nil && b.Revision == "" {
-		b.Revision = named[1]
+	version, _, _ := strings.Cut(info.Main.Version, "+")
+	switch commit := pseudoVersion.FindStringSubmatch(version); {
+	case commit != nil:
+		b.Revision = cmp.Or(b.Revision, commit[2]) // a module that go install has fetched has no VCS information
+		if strings.HasSuffix(release, "-dev") {
+			release += "." + commit[1] + "-" + commit[2] // the time orders the packages
+		}
+	case strings.HasPrefix(version, "v"):
+		b.tag, release = version, version[1:]
+	}
+	switch {
+	case info.Main.Path == module && b.Modified:
+		b.Version = release + "+dirty"
+	case info.Main.Path == module:
+		b.Version = release
+	case strings.HasPrefix(version, "v"):
+		b.Version = info.Main.Version
 	}
 	return b
 }
@@ -69,8 +90,8 @@ func fromBuildInfo(info *debug.BuildInfo) Build {
 // Source describes the revision for display.
 func (b Build) Source() string {
 	switch {
-	case b.Revision == "" && b.Version != "devel":
-		return "that of the tag " + b.Version
+	case b.Revision == "" && b.tag != "":
+		return "that of the tag " + b.tag
 	case b.Revision == "":
 		return "unknown"
 	case b.Modified:
