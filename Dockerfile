@@ -7,7 +7,10 @@
 # mount them at /etc/ssl/certs.
 FROM scratch
 
-COPY dist/drm /drm
+# With --build-arg PER_PLATFORM=1, each platform gets its program from deploy/package/build.
+ARG PER_PLATFORM
+ARG TARGETARCH
+COPY dist/${PER_PLATFORM:+linux/$TARGETARCH/}drm /drm
 
 # Any UID works, because drm writes no files. This one is nonroot in distroless images.
 USER 65532:65532

@@ -1,11 +1,10 @@
-# Runs every step of ".ci/run all", each in a job of its own: every night, and by hand or by a tag for a release.
+# Runs every step of ".ci/run all", each in a job of its own: every night, by hand, and for a release.
 name: Nightly
 
 on:
   schedule:
     - cron: "23 2 * * *"
-  push:
-    tags: ["v*"]
+  workflow_call:
   workflow_dispatch:
 
 permissions:
