@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/build"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/long"
@@ -126,6 +127,7 @@ var (
 		what *regexp.Regexp
 		as   string
 	}{
+		{regexp.MustCompile(regexp.QuoteMeta(build.Current().Version)), "0.7.0"},
 		{regexp.MustCompile(`\d[0-9hms]* ago`), "3s ago"},
 		{regexp.MustCompile(`revision \d+`), "revision 48213"},
 		{regexp.MustCompile(`\d\d:\d\d:\d\d  \d+ `), "20:15:04  48100 "},
