@@ -123,6 +123,7 @@ type poller struct {
 	lastBody hashedBody            // see isRepeat
 
 	interrupted *bookmark // where the next poll continues after a failed request, or nil
+	deferred    *bookmark // the same for the poll after it; see interruptPass
 
 	hasLoggedGuess bool
 	nameWarning    error // see warnOfUnnamedEvent

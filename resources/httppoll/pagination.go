@@ -50,7 +50,9 @@ func (r *round) readPages() error {
 	r.record.setRequest(r.spec, w.URL().String())
 	from, read := cmp.Or(r.poller.interrupted, r.record.bookmark), r.record.PagesRead
 	r.out.anchored = read == 0 || r.spec.Emit != emitItems
-	if r.poller.interrupted = nil; from != nil {
+	deferred := r.poller.deferred
+	r.out.continues = deferred != nil
+	if r.poller.interrupted, r.poller.deferred = nil, nil; from != nil {
 		*w, read = from.pager, max(read, from.pager.Number)
 	}
 	if from != nil && from.failedAt > 0 {
@@ -67,7 +69,7 @@ func (r *round) readPages() error {
 			err = r.checkShift(from, p)
 		}
 		if failure, ok := errors.AsType[*pull.Trouble](err); ok {
-			r.interruptPass(failure, from, r.chooseBookmark(from, last, w, w.Number-first))
+			r.interruptPass(failure, from, deferred, r.chooseBookmark(from, last, w, w.Number-first))
 		}
 		if err != nil || p == nil {
 			return err
@@ -160,9 +162,10 @@ func (r *round) chooseBookmark(from, last *bookmark, w *paging.Pager, count int)
 	return mark
 }
 
-// interruptPass makes the next poll continue at mark. If this poll has continued in vain, and not because of a rate
-// limit, the next one begins at the first page instead, because links and tokens expire.
-func (r *round) interruptPass(failure *pull.Trouble, from *bookmark, mark bookmark) {
+// interruptPass makes the next poll continue at mark. If this poll has continued in vain, the next one begins at the first
+// page instead, because links and tokens expire, and a page may always fail. After a rate limit, mark is only deferred:
+// it is used again if that poll doesn't get as far.
+func (r *round) interruptPass(failure *pull.Trouble, from, deferred *bookmark, mark bookmark) {
 	isInvalid := errors.Is(failure, errCursorInvalid)
 	failure.Progressed = from != nil && mark.failedAt > max(from.failedAt, from.pager.Number)
 	switch {
@@ -170,7 +173,12 @@ func (r *round) interruptPass(failure *pull.Trouble, from *bookmark, mark bookma
 		r.out.store.record.bookmark = nil
 		// Not wrapped: an invalid page token is no reason to reset the cursor.
 		failure.Err = errors.New(failure.Error() + "; the next poll begins at the first page")
-	case mark.pager.Number > 1 && !isInvalid:
+	case isInvalid:
+	case deferred != nil && mark.failedAt < deferred.failedAt:
+		r.poller.interrupted = deferred
+	case from != nil && !failure.Progressed:
+		r.poller.deferred = &mark
+	case mark.pager.Number > 1:
 		r.poller.interrupted = &mark
 	}
 }

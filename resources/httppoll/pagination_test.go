@@ -599,6 +599,34 @@ func TestFailingPageLeadsBackToTheFirst(t *testing.T) {
 	}
 }
 
+// Nor does a page that is always throttled.
+func TestThrottledPageLeadsBackToTheFirst(t *testing.T) {
+	rig := newRig(t)
+	list := &pagedList{newestFirst: true, last: 8}
+	h := rig.startPoller("a", serve(t, list.ServeHTTP).spec(t, list.fields(paginations[0])))
+	got := append(rig.pollWithQuota(h, list, 2), rig.pollWithQuota(h, list, 1)...)
+	list.set(&list.last, 9)
+	expectNumbers(t, "a", append(got, rig.pollWithQuota(h, list, 2)...), 5, 9)
+}
+
+// A limit that outlasts the backoff doesn't cost the position, whichever attempt is the first to be served.
+func TestLimitOutlastsTheBackoff(t *testing.T) {
+	rig := newRig(t)
+	for refusals := range 4 {
+		list, id := &pagedList{last: 8}, fmt.Sprint("a", refusals)
+		h := rig.startPoller(id, serve(t, list.ServeHTTP).spec(t,
+			`, "emit": "items", "items": "data.list", "id": "data", "pagination": {`+paginations[2]+`}`))
+		got := rig.pollWithQuota(h, list, 3)
+		for range refusals {
+			rig.pollWithQuota(h, list, 0)
+		}
+		for range 2 {
+			got = append(got, rig.pollWithQuota(h, list, 1)...)
+		}
+		expectNumbers(t, id, got, 1, 8)
+	}
+}
+
 func TestCursorWaitsForUnreachablePages(t *testing.T) {
 	rig := newRig(t)
 	for id, c := range map[string]struct{ second, cursor string }{
