@@ -125,6 +125,8 @@ type poller struct {
 	interrupted *bookmark // where the next poll continues after a failed request, or nil
 	deferred    *bookmark // the same for the poll after it; see interruptPass
 
+	onePageAtATime bool // a poll was throttled after a single page, and none has read two since
+
 	hasLoggedGuess bool
 	nameWarning    error // see warnOfUnnamedEvent
 }

@@ -69,11 +69,14 @@ func (r *round) readPages() error {
 			err = r.checkShift(from, p)
 		}
 		if failure, ok := errors.AsType[*pull.Trouble](err); ok {
-			r.interruptPass(failure, from, deferred, r.chooseBookmark(from, last, w, w.Number-first))
+			count := w.Number - first
+			r.interruptPass(failure, from, deferred, r.chooseBookmark(from, last, w, count))
+			r.poller.onePageAtATime = r.poller.onePageAtATime || count == 1 && failure.State == pull.StateThrottled
 		}
 		if err != nil || p == nil {
 			return err
 		}
+		r.poller.onePageAtATime = r.poller.onePageAtATime && last == nil
 		last = &bookmark{pager: w.SavePosition(), fingerprint: p.fingerprint(), tally: r.out.tally}
 		if more, err := r.processPage(p, w, last); err != nil || !more {
 			return err
@@ -149,14 +152,14 @@ func (r *round) checkShift(from *bookmark, p *page) error {
 
 // chooseBookmark returns where to continue after the current page of w has failed. This poll has begun at from, and has
 // read count pages, up to last. That page is read again if a shift of the list would lose items for good: while they are
-// skipped, and with a cursor. A single page that has issued a token is not, because some APIs allow one request a minute.
+// skipped, and with a cursor. If the API again allows only one page, its token is followed, or the poll would never advance.
 func (r *round) chooseBookmark(from, last *bookmark, w *paging.Pager, count int) bookmark {
 	mark := bookmark{pager: *w, failedAt: w.Number, tally: r.out.tally}
 	switch {
 	case count == 0 && from != nil:
 		mark.fingerprint, mark.failedAt = from.fingerprint, max(w.Number, from.failedAt)
 	case count > 0 && r.record.Skipping,
-		count > 0 && !r.spec.Cursor.Extract.Empty() && (count > 1 || r.spec.Pagination.Type != paging.ByToken):
+		count > 0 && !r.spec.Cursor.Extract.Empty() && (!r.poller.onePageAtATime || r.spec.Pagination.Type != paging.ByToken):
 		mark.pager, mark.fingerprint, mark.tally = last.pager, last.fingerprint, last.tally
 	}
 	return mark

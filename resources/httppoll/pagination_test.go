@@ -207,7 +207,7 @@ func TestCursor(t *testing.T) {
 	}{
 		{status(502), "/l?since=5", "", false},
 		{only(`{"l": [6], "at": 6, "n": "x"}`, 502), "/l?since=5 /l?since=5&p=x", "6", false},
-		{only(`{"l": [6], "at": 6, "n": "x"}`, 304), "/l?since=5&p=x", "", false},
+		{only(`{"l": [6], "at": 6, "n": "x"}`, 304), "/l?since=5 /l?since=5&p=x", "", false},
 		{respondWith(`{"l": [6], "at": {}}`), "/l?since=5", "", false},
 		{nil, "/l?since=5 /l?since=5&p=x /l?since=5&p=y", "7", true},
 		{nil, "/l?since=7", "", true},
@@ -566,6 +566,16 @@ func TestShiftAfterASinglePage(t *testing.T) {
 		list.set(&list.deleted, 1)
 		expectNumbers(t, fmt.Sprint(quotas), append(got, rig.pollWithQuota(h, list, 100)...), 1, 6)
 	}
+}
+
+// A token may be an offset, so one refusal of the second page is no reason to trust it.
+func TestShiftAfterASinglePageWithAToken(t *testing.T) {
+	rig := newRig(t)
+	list := &pagedList{last: 6}
+	h := rig.startPoller("a", serve(t, list.ServeHTTP).spec(t, list.fields(paginations[1])))
+	got := rig.pollWithQuota(h, list, 1)
+	list.set(&list.deleted, 1)
+	expectNumbers(t, "a", append(got, rig.pollWithQuota(h, list, 100)...), 1, 6)
 }
 
 // The items of the pages before a failure are still remembered after the poll that continues there.
