@@ -32,7 +32,7 @@ var (
 	nameDisarmer = strings.NewReplacer("data", "data_", "}", "_}")
 
 	errActiveValue = errors.New("a value of the entry would become or change a placeholder, such as ${…}, or a reference, such as from_env; " +
-		"only the expression may write those, so correct the entry")
+		"correct the entry, or write each placeholder out in the expression")
 )
 
 // disarm returns a literal text of the expression, changed so that neither active nor activeInName matches it. ${
