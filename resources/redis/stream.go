@@ -74,14 +74,14 @@ func (f *feed) initCursor(writeCtx context.Context, c *cursor, conn *ownConn) er
 	if err != nil {
 		return fmt.Errorf("find the end of the stream: %w", err)
 	}
+	c.moveTo(at, added) // before the gap, so that storing it doesn't wait for the sink
 	if c.discarded != "" {
 		f.out.QueueGap(resources.Gap{To: time.Now(), Reason: c.discarded})
-		if err := f.out.Flush(); err != nil {
-			return err
-		}
 	}
-	c.moveTo(at, added)
-	return c.persist(writeCtx, true)
+	if err := c.persist(writeCtx, true); err != nil {
+		return err
+	}
+	return f.out.Flush()
 }
 
 // streamBatch is the result of one read of a stream.

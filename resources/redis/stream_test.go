@@ -262,6 +262,23 @@ func TestEditedStreamKeyReportsAGap(t *testing.T) {
 	h.expectGap("stream.key was edited")
 }
 
+// The start of the new stream is stored although the sink doesn't take the gap, or the next run would start later.
+func TestEditedStreamKeyLosesNothingWhileTheSinkFails(t *testing.T) {
+	t.Parallel()
+	w := newStreamFixture(t)
+	w.add("1-0", "a")
+	h := w.node.hold("tail", `{"url": "`+w.URL()+`", "mode": "stream", "stream": {"key": "other"}}`, w.newClaim("tail"))
+	h.awaitConnected().stop()
+	w.extraFields = `, "sink": {"type": "redis", "url": "` + w.URL() + `", "stream": "text"}`
+	w.Do("SET", "text", "not a stream")
+	h = w.runStream("")
+	h.awaitState(resources.StateSinkBlocked)
+	w.add("2-0", "b")
+	h.stop()
+	w.extraFields = ""
+	w.runStream("").expectEntry("2-0", "b")
+}
+
 // A blocked read never sees an entry that is trimmed in the transaction that added it. The loss is reported immediately
 // afterwards.
 func TestEntryTrimmedOnArrival(t *testing.T) {
