@@ -67,7 +67,8 @@ func (b *Buffer[T]) testSink(now stall.Backlog) bool {
 	waiting := now.Queued - now.Settled
 	hasGrown := waiting > t.Queued-t.Settled+uint64(b.Sink.spec.Batch.Max)
 	switch {
-	case b.outage != nil && b.outage.hasFailed && !hasGrown: // it is catching up, perhaps with more in its connection
+	case b.outage != nil && (waiting < t.Queued-t.Settled || b.outage.hasFailed && !hasGrown):
+		// It is catching up, after a failure perhaps with more in its connection.
 		return false
 	case time.Since(t.began) < sinkTestDuration:
 		return now.Settled >= t.Queued && !hasGrown

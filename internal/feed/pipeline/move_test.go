@@ -232,6 +232,20 @@ func TestAFeedWithASlowSinkMoves(t *testing.T) {
 	}
 }
 
+// The source is not read during a flush, so a move after a burst would lose what arrives while the burst is delivered.
+func TestAFeedCatchesUpWithABurstBeforeItMoves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := openMovingFeed(t, plainSocket, oneByOne, sinkState{delay: 100 * time.Millisecond})
+		f.startReading(300, 0)
+		f.startReading(1e6, 200*time.Millisecond)
+		time.Sleep(4 * time.Second)
+		got := f.askFor(2 * time.Minute)
+		if waiting := f.read.Load() - f.accepted.Load(); got != stall.MoveWhenEmpty || waiting > 50 {
+			t.Errorf("want a move with a backlog of at most 5 s, got the verdict %d with %d messages", got, waiting)
+		}
+	})
+}
+
 // A feed gives its buffer up only while it has neither a source nor a sink.
 func TestAFeedThatIsCutOffMoves(t *testing.T) {
 	for name, c := range map[string]struct {
