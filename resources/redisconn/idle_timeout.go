@@ -32,8 +32,9 @@ func (c *idleTimeoutConn) SetReadDeadline(t time.Time) error {
 // Read implements net.Conn.
 func (c *idleTimeoutConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	for overtimes := 0; c.ctx != nil; overtimes++ {
-		isLate := n == 0 && errors.Is(err, os.ErrDeadlineExceeded) && limit.FindCPU(c.ctx).IsOverloaded()
+	// A read with data takes no turn at the CPU, because its messages do.
+	for overtimes := 0; c.ctx != nil && n == 0 && errors.Is(err, os.ErrDeadlineExceeded); overtimes++ {
+		isLate := limit.FindCPU(c.ctx).IsOverloaded()
 		c.pacer.Pace(c.ctx) // behind the ping, if that still waits for its turn
 		if !isLate || overtimes == limit.MaxOvertimes || c.Conn.SetReadDeadline(time.Now().Add(limit.Overtime)) != nil {
 			break

@@ -1,9 +1,13 @@
 package redisconn
 
 import (
+	"context"
 	"errors"
 	"net"
 	"os"
+	"runtime"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,5 +31,45 @@ func TestOverloadExtendsTheTimeout(t *testing.T) {
 				t.Errorf("want a timeout after %s, got %v after %s", want, err, time.Since(began))
 			}
 		})
+	}
+}
+
+// fullConn always has more data.
+type fullConn struct{ net.Conn }
+
+func (fullConn) Read(b []byte) (int, error) { return len(b), nil }
+
+// The messages of a backlog wait for their turns. If its reads did too, each buffer would cost a turn of every busy run.
+func TestReadsOfABacklogTakeNoTurns(t *testing.T) {
+	const runs, reads = 50, 40
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	work := func() {
+		for began := time.Now(); time.Since(began) < time.Millisecond; {
+			continue
+		}
+	}
+	ctx, cancel := context.WithCancel(limit.NewCPU(nil).Bind(t.Context()))
+	var turns atomic.Int64
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	for range runs {
+		running.Go(func() {
+			for pacer := limit.NewPacer(ctx); ctx.Err() == nil; turns.Add(1) {
+				pacer.Pace(ctx)
+				work()
+			}
+		})
+	}
+	for turns.Load() < 4*runs {
+		runtime.Gosched()
+	}
+	c, before := &idleTimeoutConn{Conn: fullConn{}, ctx: ctx, pacer: limit.NewPacer(ctx)}, turns.Load()
+	for range reads {
+		_, _ = c.Read(make([]byte, readBufferSize))
+		work()
+	}
+	if got := turns.Load() - before; got > runs*reads/4 {
+		t.Errorf("want at most %d turns of others during %d reads, got %d", runs*reads/4, reads, got)
 	}
 }
