@@ -110,11 +110,11 @@ func (b *Buffer[T]) checkOutage() {
 	o.timer.Reset(outageCheckInterval)
 }
 
-// isCutOff reports whether the sink fails, and the source has had no connection for longer than a reconnect takes. The
-// caller holds b.mu.
+// isCutOff reports whether the source waits for a failing sink, and has had no connection for longer than a reconnect
+// takes. A source that doesn't wait connects again by itself. The caller holds b.mu.
 func (b *Buffer[T]) isCutOff() bool {
-	o := b.outage
-	return o != nil && !o.disconnectedAt.IsZero() && time.Since(o.disconnectedAt) >= stall.TrialAfter && b.isSinkFailing()
+	o, waitsForSink := b.outage, (b.roomFreed != nil || b.flushed != nil) && b.isSinkFailing()
+	return waitsForSink && o != nil && !o.disconnectedAt.IsZero() && time.Since(o.disconnectedAt) >= stall.TrialAfter
 }
 
 // explainStay returns why the feed has just refused a move, or would refuse the trial that is due. Otherwise it returns

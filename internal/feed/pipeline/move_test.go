@@ -246,19 +246,21 @@ func TestAFeedCatchesUpWithABurstBeforeItMoves(t *testing.T) {
 	})
 }
 
-// A feed gives its buffer up only while it has neither a source nor a sink.
+// A feed gives its buffer up only while its failing sink keeps it from connecting again.
 func TestAFeedThatIsCutOffMoves(t *testing.T) {
+	fullSocket := Config{Buffer: &sink.BufferSpec{MaxMessages: 100, MaxBytes: 1 << 20, OnFull: sink.FullBlock}}
 	for name, c := range map[string]struct {
 		config  Config
 		sink    sinkState
 		downFor time.Duration
 		want    stall.Verdict
 	}{
-		"a socket":            {plainSocket, silentSink, time.Hour, stall.Move},
+		"a socket":            {fullSocket, silentSink, time.Hour, stall.Move},
+		"an offline server":   {plainSocket, silentSink, time.Hour, stall.Stay},
 		"a stream":            {plainStream, silentSink, time.Hour, stall.Move},
-		"a patient server":    {plainSocket, silentSink, 0, stall.Stay},
-		"a quick reconnect":   {plainSocket, silentSink, 10 * time.Second, stall.Stay},
-		"a working sink":      {plainSocket, slowSink, time.Hour, stall.Stay},
+		"a patient server":    {fullSocket, silentSink, 0, stall.Stay},
+		"a quick reconnect":   {fullSocket, silentSink, 10 * time.Second, stall.Stay},
+		"a working sink":      {fullSocket, slowSink, time.Hour, stall.Stay},
 		"a source that waits": {Config{Replays: true}, rejectingSink, time.Hour, stall.Stay},
 	} {
 		synctest.Test(t, func(t *testing.T) {
