@@ -10,7 +10,7 @@ import (
 // measureInterval is the data, in bytes, after which a socket is measured again.
 const measureInterval = 64 << 10
 
-// Socket counts the connection of a feed against the memory of the process, because the kernel charges the cgroup for
+// Socket counts the connection of a feed against the room for garbage, because the kernel charges the cgroup for
 // unread data. A burst or a blocked sink fills it at once, so it counts with its capacity: 128 KiB at first, and up to
 // megabytes as the kernel sees it being read fast. It is safe for concurrent use.
 type Socket struct {
