@@ -126,14 +126,15 @@ func (s *Servers) findGate(key gateKey) *gate {
 		return g
 	}
 	g, maximum := &gate{key: key}, cmp.Or(s.MaxSize, defaultMaxSize)
+	choose := (*Queue[turnRequest]).Back
 	onReview := func(probe bool) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		g.grantTurns((*Queue[turnRequest]).Back, probe)
+		g.grantTurns(choose, probe)
 	}
 	switch {
-	case key.isRetry:
-		g.window = NewRetryWindow(maximum, onReview)
+	case key.isRetry: // all of them have hung, so the newest is no better than the oldest
+		g.window, choose = NewRetryWindow(maximum, onReview), (*Queue[turnRequest]).Front
 	case key.isContinuous:
 		g.window = NewWindow(continuousSize, continuousSize, onReview)
 	default:

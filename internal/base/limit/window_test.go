@@ -421,3 +421,26 @@ func TestPausedAttemptsDoNotBlameTheServer(t *testing.T) {
 		}
 	})
 }
+
+// Retries get the probes of a silent server in order of arrival, so that none is passed over again and again.
+func TestRetriesTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n = minSize + 3
+		s, began := &Servers{}, make(chan int, n)
+		var all sync.WaitGroup
+		for i := range n {
+			h := new(History)
+			h.setUnanswered(1)
+			all.Go(func() {
+				_ = try(t.Context(), s, "server", Attempt{History: h}, func(ctx context.Context) error { began <- i; return hang(ctx) })
+			})
+			synctest.Wait()
+		}
+		all.Wait()
+		for want := range n {
+			if got := <-began; got != want {
+				t.Errorf("want retry %d, got %d", want, got)
+			}
+		}
+	})
+}
