@@ -145,20 +145,21 @@ func (p *provider) await(what string, holds func() bool) {
 	})
 }
 
-// The token endpoint rejects three accounts whose connections stay open: in the standard's words, in words that the
-// spec declares, and in unclear ones, which a healthy account of the same client doesn't explain.
+// The token endpoint rejects four accounts whose connections stay open: in the standard's words, in words that the spec
+// declares, in words that blame the client, and in unclear ones, which a healthy account doesn't explain.
 func TestRevokedAccountsAreNoticedWhileConnected(t *testing.T) {
 	p := startProvider(t, 2)
 	refusals := map[string]string{
 		"standard": `{"error": "invalid_grant"}`, "unclear": `{"error": "invalid_request"}`, "declared": `{"error": "invalid_code"}`,
+		"client": `{"error": "unauthorized_client"}`,
 	}
-	for _, id := range []string{"healthy", "standard", "unclear"} {
+	for _, id := range []string{"healthy", "standard", "unclear", "client"} {
 		p.putSpec("websocket", id, p.blocks[0])
 	}
 	p.putSpec("websocket", "declared", strings.Replace(p.blocks[0], "CLIENT_ID", "alone", 1), p.blocks[2])
-	p.await("all accounts are connected", func() bool { return len(p.open) == 4 })
+	p.await("all accounts are connected", func() bool { return len(p.open) == 5 })
 	p.change(func() { p.refusals = refusals })
-	p.await("three notices", func() bool { return len(p.notices) == 3 })
+	p.await("four notices", func() bool { return len(p.notices) == 4 })
 	wait.Until(t, "the state is auth_failed", func() bool {
 		status, err := p.node.Get(t.Context(), "websocket", "standard")
 		return err == nil && status.State == "auth_failed"
@@ -168,7 +169,7 @@ func TestRevokedAccountsAreNoticedWhileConnected(t *testing.T) {
 		p.await("the recovery of "+id, func() bool { return len(p.notices[id]) > 1 })
 		p.change(func() {
 			want := []string{"drm.websocket.auth_failed", "drm.websocket.recovered"}
-			if id == "unclear" {
+			if id == "unclear" || id == "client" {
 				want[0] = "drm.websocket.failing"
 			}
 			if !slices.Equal(p.notices[id], want) || p.open[id] != 1 {

@@ -145,7 +145,7 @@ func (w *Watcher) SetRefusal(refusal error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	last, typ, state := w.refusal, AuthFailed, resources.StateAuthFailed
-	if errors.Is(refusal, tokens.ErrUnexplained) {
+	if errors.Is(refusal, tokens.ErrUnexplained) || errors.Is(refusal, tokens.ErrMisconfigured) {
 		typ, state = Failing, w.state
 	}
 	switch w.refusal = refusal; {

@@ -48,7 +48,7 @@ type failures struct {
 	err        error // of the last attempt
 	count      int   // sets the delay of the next background refresh
 	rejections int   // sets the delay after a rejection
-	refusal    error // the last ErrRefused of a refresh, or else its ErrUnexplained, unless it is ErrUnconfirmed
+	refusal    error // the last ErrRefused of a refresh, or else its first other Rejection, unless it is ErrUnconfirmed
 	// isAnswerLost means that the server may have spent the refresh token for an answer that didn't arrive. Servers
 	// accept a spent token only briefly.
 	isAnswerLost bool
@@ -104,7 +104,7 @@ func chooseDelay(initial time.Duration, earlier int) time.Duration {
 func (f *failures) recordRejection(l *Login) {
 	f.rejections, f.isAnswerLost = f.rejections+1, false
 	switch {
-	case l.RefreshToken == "" || errors.Is(f.err, ErrMisconfigured):
+	case l.RefreshToken == "":
 	case f.rejections == 1:
 		f.err = fmt.Errorf("%w%.0w", f.err, ErrUnconfirmed) // %.0w adds no text
 	case f.refusal == nil || errors.Is(f.err, ErrRefused):

@@ -107,7 +107,7 @@ func (r result) isUsable() bool { return r.err == nil && time.Now().Before(r.exp
 // Cache holds the tokens of one run. It may be used concurrently.
 type Cache struct {
 	// OnCheck, if set before KeepFresh, is called after each background check. failure is the error of a failed refresh,
-	// or nil once the logins succeed again. refusal is ErrRefused or ErrUnexplained for the resource's own account.
+	// or nil once the logins succeed again. refusal is a confirmed Rejection of a refresh of the resource's own account.
 	// OnCheck is not called after Close has returned.
 	OnCheck func(failure, refusal error)
 	// Rules are those of the run's spec. They are set before the first login.
