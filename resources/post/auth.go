@@ -143,6 +143,17 @@ func checkTokenHeader(name string) error {
 // NeedsToken reports whether a token or a session must be requested first.
 func (a *Auth) NeedsToken() bool { return a.oauth2 != nil || a.login != nil }
 
+// LoginURL returns the URL at which that token is requested, or "".
+func (a *Auth) LoginURL() string {
+	switch {
+	case a.oauth2 != nil:
+		return a.oauth2.TokenURL
+	case a.login != nil:
+		return a.login.URL
+	}
+	return ""
+}
+
 // tokenPrefix returns the text before that token in its header.
 func (a *Auth) tokenPrefix() string {
 	if a.login != nil {

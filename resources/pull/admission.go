@@ -3,6 +3,8 @@ package pull
 import (
 	"context"
 	"fmt"
+	"net/url"
+	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
@@ -44,14 +46,35 @@ func (x *exchange) showWait(reason error) {
 	x.connector.Reporter.ShowTrying(resources.StateWaiting, reason)
 }
 
-// prepare is pipeline.Attempt.Prepare. It waits for host_limit, and then logs in if the request needs a token.
+// prepare is pipeline.Attempt.Prepare. It waits for host_limit, and logs in if the request needs a token. The limit
+// covers the login only if that goes to the poll's host, because it would otherwise slow the polls down for nothing.
 func (x *exchange) prepare(ctx context.Context) error {
-	if err := x.acquireHost(ctx); err != nil || x.spec.Auth == (post.Auth{}) || resources.HostOf(x.URL) != resources.HostOf(x.spec.URL) {
+	if !hasSameHostName(x.spec.Auth.LoginURL(), x.spec.URL) {
+		if err := x.logIn(ctx); err != nil {
+			return err
+		}
+		return x.acquireHost(ctx)
+	}
+	if err := x.acquireHost(ctx); err != nil {
 		return err
+	}
+	return x.logIn(x.bindHostSlot(ctx))
+}
+
+func hasSameHostName(a, b string) bool {
+	first, errFirst := url.Parse(a)
+	second, errSecond := url.Parse(b)
+	return errFirst == nil && errSecond == nil && strings.EqualFold(first.Hostname(), second.Hostname())
+}
+
+// logIn gets the token of the request, if it needs one.
+func (x *exchange) logIn(ctx context.Context) error {
+	if x.spec.Auth == (post.Auth{}) || resources.HostOf(x.URL) != resources.HostOf(x.spec.URL) {
+		return nil
 	}
 	timeout := limit.WithTimeout(ctx, time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout))
 	defer timeout.Cancel()
-	if _, err := x.poster.Header(x.bindHostSlot(timeout)); err != nil {
+	if _, err := x.poster.Header(timeout); err != nil {
 		return pipeline.ClassifyError(fmt.Errorf("call %s: %w", x.spec.Secrets.RedactURL(x.URL), err))
 	}
 	return nil

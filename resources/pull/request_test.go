@@ -285,3 +285,16 @@ func TestLoginWaitsForHostLimit(t *testing.T) {
 		t.Errorf("want a wait without a login, got %v after %d logins", err, logins.Load())
 	}
 }
+
+// A login at another host takes neither a slot nor a share of the rate from the polls.
+func TestLoginElsewherePrecedesHostLimit(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
+	defer cancel()
+	s := serve(t, func(http.ResponseWriter, *http.Request) { cancel() })
+	const slow = `, "host_limit": {"rate": "1/h"}` // a new node has no request in reserve
+	api := strings.Replace(s.URL, "127.0.0.1", "localhost", 1)
+	l, _ := open(t, api, slow+fmt.Sprintf(`, "auth": {"type": "login", "url": "%s/token", "token": "data.token"}`, s.URL))
+	if _, err := l.Get(ctx, api, Validators{}); !errors.Is(ctx.Err(), context.Canceled) {
+		t.Errorf("want a login before the wait, got %v", err)
+	}
+}
