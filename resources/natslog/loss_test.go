@@ -298,3 +298,31 @@ func TestEarlyLastTimeIsNoLoss(t *testing.T) {
 		})
 	}
 }
+
+// The max_age of a mirror hides no other deletion.
+func TestPurgeOfAMirrorWithMaxAgeIsReported(t *testing.T) {
+	t.Parallel()
+	r := newRigOn(t, natstest.Start(t))
+	natstest.CreateStream(t, r.js, "ALL", "orders.>")
+	mirror, err := r.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "ORDERS", MaxAge: time.Hour, Mirror: &jetstream.StreamSource{Name: "ALL"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	publish := func(from, to int) {
+		r.publish("orders.eu", from, to)
+		wait.UntilState(t, "the mirror has the messages", func() (bool, string) {
+			info, err := mirror.Info(t.Context())
+			return err == nil && info.State.LastSeq == uint64(to), fmt.Sprint(info, err)
+		})
+	}
+	publish(0, 1)
+	s := r.open("")
+	r.poll(s, 1)
+	s.checkpoint.Consume(s.last)
+	s = r.restart(s, "")
+	publish(1, 5)
+	r.purge(jetstream.WithPurgeKeep(1))
+	if losses := r.poll(s, 0); !slices.Equal(losses, []int{-1}) {
+		t.Errorf("the losses are %v; want one of unknown size", losses)
+	}
+}
