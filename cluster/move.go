@@ -257,8 +257,13 @@ func (v *view) balanceInPairs(shares []share, me *peer, now Instant) (placing, b
 			return cmp.Or(cmp.Compare(b.quota*a.peer.Weight, a.quota*b.peer.Weight), cmp.Compare(a.peer.id, b.peer.id))
 		})
 		from, to, c, w := widestGap(shares, held, v.bandPercent(now))
-		if w == 0 {
+		switch {
+		case w == 0 && len(v.weights) == 1 && v.weights[1] > 0:
 			return placing, matchGains(members, gains, me)
+		case w == 0: // a node's net gain may be less than any of its resources weighs
+			return placing, balancing
+		case shares[from].peer == me:
+			balancing = append(balancing, flow{to: shares[to].peer, class: c, weight: w, cause: CauseBalance})
 		}
 		shares[from].quota -= w
 		shares[to].quota += w
@@ -272,8 +277,8 @@ func (v *view) balanceInPairs(shares []share, me *peer, now Instant) (placing, b
 	}
 }
 
-// matchGains returns the flows from me that give each of members its net gain of each class. The steps that have led to
-// the gains are no flows: they may give and then refill, and nodes whose views differ slightly choose other pairs.
+// matchGains returns the flows from me that give each of members its net gain of each class. That moves less than the
+// steps that have led to the gains: those may give and then refill, and nodes with other views choose other pairs.
 func matchGains(members []share, gains map[*class]map[*peer]int64, me *peer) (flows []flow) {
 	for _, c := range slices.SortedFunc(maps.Keys(gains), func(a, b *class) int { return cmp.Compare(a.name, b.name) }) {
 		for i, sh := range members {
