@@ -260,6 +260,20 @@ func TestLargeTopicsCloseFirstWhenEtcdFillsUp(t *testing.T) {
 	r.expectTopics(map[string]int{"old": 40, "small": 10})
 }
 
+// Many small topics make room together, or they would fill etcd until all are closed.
+func TestSmallTopicsMakeRoomWhenEtcdFillsUp(t *testing.T) {
+	r := newSmallRig(t)
+	for _, topic := range []string{"a", "b", "c"} {
+		r.admit(topic, 20, 64<<10)
+	}
+	h := r.hold("{}")
+	h.perPass = 70
+	r.advance(0, h)
+	r.fillEtcd(70 << 20)
+	r.advance(recentAge, h)
+	r.expectTopics(map[string]int{})
+}
+
 // An old event that goes because the log exceeds a third of the quota also counts towards etcd's shortfall.
 func TestOldEventsPayOnceForBothLimits(t *testing.T) {
 	r := newSmallRig(t)

@@ -101,11 +101,13 @@ func (p *pass) chooseEvents() {
 
 // chooseOldEvents chooses the expired events, and then old delivered ones as far as the budget requires. Those go even
 // while etcd has room, or steady traffic would keep it nearly full. Only large topics pay for etcd's shortfall, because
-// they would be closed next. chooseOldEvents sums up the other events in p.topics.
+// they would be closed next, unless the small ones are large together. chooseOldEvents sums up the other events in
+// p.topics.
 func (p *pass) chooseOldEvents() {
 	expired, old := events.NewWindow(p.limit, compareCandidates), events.NewWindow(p.limit, compareCandidates)
 	oldOfLarge := events.NewWindow(p.limit, compareCandidates)
 	var total, expiredSize amount
+	var smallBytes int64
 	p.topics = map[string]*usage{}
 	for _, topic := range p.index.ListTopics() {
 		t, before := &usage{}, total[inBytes]
@@ -124,7 +126,9 @@ func (p *pass) chooseOldEvents() {
 				total.add(v.size)
 			}
 		})
-		if p.shortfall > 0 && isLargeTopic(p.space, total[inBytes]-before) {
+		if size := total[inBytes] - before; !isLargeTopic(p.space, size) {
+			smallBytes += size
+		} else if p.shortfall > 0 {
 			p.forEachEvent(topic, func(e inventory.Event, c class) {
 				if p.isOld(e, c) && !p.isExpired(e, c) {
 					oldOfLarge.Add(newCandidate(e, c, resources.TrimPassed, 0))
@@ -134,7 +138,11 @@ func (p *pass) chooseOldEvents() {
 	}
 	p.takeCandidates(expired, expiredSize)
 	p.takeCandidates(old, amount{inBytes: total[inBytes] - findMinBytes(p.space), inEvents: total[inEvents] - p.budget[inEvents]})
-	p.takeCandidates(oldOfLarge, amount{inBytes: p.shortfall})
+	payers := oldOfLarge
+	if isLargeTopic(p.space, smallBytes) {
+		payers = old
+	}
+	p.takeCandidates(payers, amount{inBytes: p.shortfall})
 }
 
 // chooseRecentEvents chooses the recent delivered events that the largest topics pay in one unit.

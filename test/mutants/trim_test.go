@@ -102,7 +102,7 @@ var trimMutants = []mutant{
 	},
 	{
 		rule: "Small topics keep their events when other data fills etcd.", broken: "all topics pay for the shortfall",
-		edits: []edit{{"resources/trim/pass.go", "isLargeTopic(p.space, total[inBytes]-before)", "total[inBytes] > before"}},
+		edits: []edit{{"resources/trim/pass.go", "if isLargeTopic(p.space, smallBytes) {", "if smallBytes >= 0 {"}},
 		in:    "resources/trim", test: "TestLargeTopicsCloseFirstWhenEtcdFillsUp", output: `want the topics`,
 	},
 	{
