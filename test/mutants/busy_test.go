@@ -68,9 +68,9 @@ var busyMutants = []mutant{
 		in:    "resources/websocket", test: "TestLargeMessageWaitsUnparsed", output: `bytes kept`,
 	},
 	{
-		rule: "Garbage makes way for sockets.", broken: "what they can take is ignored",
-		edits: []edit{{"internal/base/footprint/limit.go", "memory-a.sockets", "memory"}},
-		in:    "internal/base/footprint", test: "TestOnlyGarbageMakesWayForSockets", output: `sockets: want 400`,
+		rule: "Sockets count against the memory.", broken: "what they can take is ignored",
+		edits: []edit{{"internal/base/footprint/limit.go", "limit-a.blocked", "limit"}},
+		in:    "internal/base/footprint", test: "TestMemoryIsWhatTheSocketsLeaveOfTheLowerLimit", output: `sockets: want 300`,
 	},
 	{
 		rule: "Rejected messages count against the budget.", broken: "probes ignore it",

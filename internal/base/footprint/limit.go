@@ -17,8 +17,9 @@ import (
 // systemInterval is the time between two readings of the system's limit, which can change in place.
 const systemInterval = 10 * time.Second
 
-// account knows the memory of a process, which parts.go divides: the lower of the system's limit and GOMEMLIMIT. Only
-// garbage makes way for the feeds' sockets (socket.go), and for at most half of the memory, because most never fill.
+// account knows the memory of a process, which parts.go divides: the lower of the system's limit and GOMEMLIMIT, less the
+// capacity of the sockets of feeds whose sink is blocked (socket.go). Only garbage makes way for the other sockets.
+// Sockets count for at most half, because most never fill.
 type account struct {
 	readSystem func() int64
 	start      func() // begins the updates, once
@@ -31,6 +32,7 @@ type account struct {
 	runtimeLimit int64
 	others       int64 // the live data outside the buffers
 	sockets      int64 // the sum of Socket.capacity
+	blocked      int64 // the part of it that belongs to feeds with a blocked sink
 }
 
 var process = newAccount(readSystemLimit)
@@ -83,12 +85,13 @@ func (a *account) update(change func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	change()
-	memory, before := min(cmp.Or(a.runtimeLimit, debug.SetMemoryLimit(-1)), a.system), a.buffers.total()
+	limit, before := min(cmp.Or(a.runtimeLimit, debug.SetMemoryLimit(-1)), a.system), a.buffers.total()
+	memory := max(limit-a.blocked, limit/2)
 	a.memory.Store(memory)
 	a.buffers.lendUpTo(memory/100*ceilingPercent-a.others, before)
 	if a.runtimeLimit > 0 {
 		// Garbage makes way for the sockets, but the collector keeps what it needs. Buffers are cheap to collect.
-		debug.SetMemoryLimit(min(max(memory-a.sockets, memory/2, 2*a.others+a.buffers.Used()/4*5), memory))
+		debug.SetMemoryLimit(min(max(limit-a.sockets, limit/2, 2*a.others+a.buffers.Used()/4*5), limit))
 	}
 }
 

@@ -31,19 +31,23 @@ func newTestAccount(t *testing.T, system *int64, runtimeLimit int64) *account {
 	return a
 }
 
-func TestOnlyGarbageMakesWayForSockets(t *testing.T) {
+func TestMemoryIsWhatTheSocketsLeaveOfTheLowerLimit(t *testing.T) {
 	for name, c := range map[string]struct{ runtime, others, used, sockets, wantMemory, wantRuntime int64 }{
 		"no GOMEMLIMIT":             {9000, 50, 0, 0, 400, 400},
 		"a lower one":               {300, 50, 0, 0, 300, 300},
-		"sockets":                   {9000, 50, 0, 100, 400, 300},
-		"those, and GOMEMLIMIT":     {300, 50, 0, 100, 300, 200},
-		"more sockets than can fit": {9000, 50, 0, 900, 400, 200},
-		"those, and much data":      {9000, 100, 80, 900, 400, 300},
-		"more data than can fit":    {9000, 300, 0, 900, 400, 400},
+		"sockets":                   {9000, 50, 0, 100, 300, 300},
+		"those, and GOMEMLIMIT":     {300, 50, 0, 100, 200, 200},
+		"more sockets than can fit": {9000, 50, 0, 900, 200, 200},
+		"those, and much data":      {9000, 100, 80, 900, 200, 300},
+		"more data than can fit":    {9000, 300, 0, 900, 200, 400},
 	} {
 		a := newTestAccount(t, new(int64(400*mib)), c.runtime*mib)
 		a.buffers.RecordUse(0, c.used*mib)
 		a.update(func() { a.runtimeLimit, a.others, a.sockets = c.runtime*mib, c.others*mib, c.sockets*mib })
+		if memory, runtime := a.memory.Load()/mib, debug.SetMemoryLimit(-1)/mib; memory != min(c.runtime, 400) || runtime != c.wantRuntime {
+			t.Errorf("%s: want only garbage to make way while the sinks work, got %d MiB, and %d for the runtime", name, memory, runtime)
+		}
+		a.update(func() { a.blocked = a.sockets })
 		if memory, runtime := a.memory.Load()/mib, debug.SetMemoryLimit(-1)/mib; memory != c.wantMemory || runtime != c.wantRuntime {
 			t.Errorf("%s: want %d MiB, and %d for the runtime, got %d and %d", name, c.wantMemory, c.wantRuntime, memory, runtime)
 		}
@@ -53,7 +57,7 @@ func TestOnlyGarbageMakesWayForSockets(t *testing.T) {
 func TestWorkingSinksKeepTheirRoomWhenTheMemoryShrinks(t *testing.T) {
 	a := newTestAccount(t, new(int64(800*mib)), math.MaxInt64)
 	a.buffers.RecordUse(0, 400*mib)
-	a.update(func() { a.system = 400 * mib })
+	a.update(func() { a.blocked = 400 * mib })
 	if got := a.buffers.FindFree() / mib; got != 40 || a.buffers.Covers(11*mib) {
 		t.Errorf("want the 40 MiB that were free, as a reserve, got %d and a size of %d", got, a.buffers.Size()/mib)
 	}

@@ -118,6 +118,7 @@ func (o *owner) Report(c cluster.Condition) {
 		(*Feed)(o).Log(slog.LevelWarn, "the sink is blocked", "err", c.Err)
 	}
 	o.Gauge.setBlocked(blocked)
+	o.socket.SetBlocked(blocked)
 	o.status.report(c)
 }
 
