@@ -161,7 +161,7 @@ var brokenHandlers = map[string]struct {
 	}, false},
 	"only failed jobs": {func(ctx context.Context, r *drm.Resource) error {
 		return repeatUntilEnd(ctx, func() {
-			r.Report("running", nil)
+			r.Report("working", nil)
 			r.Report("waiting", errNoRoute)
 			_ = times.Sleep(ctx, 10*time.Second)
 		})
