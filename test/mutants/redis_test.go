@@ -39,8 +39,11 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "A stream resumes at its start position even if the first holder received nothing.", broken: "the start position is not stored",
-		edits: []edit{{"resources/redis/stream.go", "	c.moveTo(at, added)\n	return c.persist(writeCtx, true)", "	c.at, c.added, c.initialized = at, added, true\n	return nil"}},
-		in:    "resources/redis", test: "TestStreamIsReadOn", output: `no event`,
+		edits: []edit{
+			{"resources/redis/stream.go", "c.moveTo(at, added) //", "c.at, c.added, c.initialized = at, added, true //"},
+			{"resources/redis/stream.go", "	if err := c.persist(writeCtx, true); err != nil {\n		return err\n	}\n	return f.out.Flush()", "	return f.out.Flush()"},
+		},
+		in: "resources/redis", test: "TestStreamIsReadOn", output: `no event`,
 	},
 	{
 		rule: "A stop is not reported as a lost connection.", broken: "reconnects watch a derived context",
