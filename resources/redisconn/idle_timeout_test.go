@@ -55,7 +55,8 @@ func TestReadsOfABacklogTakeNoTurns(t *testing.T) {
 	defer cancel()
 	for range runs {
 		running.Go(func() {
-			for pacer := limit.NewPacer(ctx); ctx.Err() == nil; turns.Add(1) {
+			pacer := limit.NewPacer(ctx)
+			for ; ctx.Err() == nil; turns.Add(1) {
 				pacer.Pace(ctx)
 				work()
 			}
@@ -64,12 +65,16 @@ func TestReadsOfABacklogTakeNoTurns(t *testing.T) {
 	for turns.Load() < 4*runs {
 		runtime.Gosched()
 	}
-	c, before := &idleTimeoutConn{Conn: fullConn{}, ctx: ctx, pacer: limit.NewPacer(ctx)}, turns.Load()
+	c := &idleTimeoutConn{Conn: fullConn{}, ctx: ctx, pacer: limit.NewPacer(ctx)}
+	buffer, waits := make([]byte, readBufferSize), 0
 	for range reads {
-		_, _ = c.Read(make([]byte, readBufferSize))
+		before := turns.Load()
+		if _, _ = c.Read(buffer); turns.Load() > before {
+			waits++
+		}
 		work()
 	}
-	if got := turns.Load() - before; got > runs*reads/4 {
-		t.Errorf("want at most %d turns of others during %d reads, got %d", runs*reads/4, reads, got)
+	if waits > reads/4 { // the scheduler may interrupt a read too
+		t.Errorf("want no turns of others during a read, got some during %d of %d", waits, reads)
 	}
 }
