@@ -33,8 +33,8 @@ func (c *Conn) Close() error {
 // SetLimits sets the size limits for replies that start after the call.
 func (c *Conn) SetLimits(l Limits) { c.wire.limits.Store(&l) }
 
-// TakeTurns makes a read of a feed that times out wait for its turn at the CPU while ctx lasts, and gives it overtime on
-// an overloaded node. No read may be under way.
+// TakeTurns makes the reads of a feed wait for their turn at the CPU while ctx lasts, and gives them overtime on an
+// overloaded node. No read may be under way.
 func (c *Conn) TakeTurns(ctx context.Context) { c.wire.ctx, c.wire.pacer = ctx, limit.NewPacer(ctx) }
 
 // Do sends a command and returns its reply. An error reply is returned as a *ReplyError and leaves the connection
