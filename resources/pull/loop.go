@@ -109,7 +109,7 @@ func (l *Loop) Run(poll func(began time.Time) (Outcome, error)) error {
 // retried. Any other error is returned and ends the run.
 func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 	began := time.Now()
-	l.queueTime, l.serverTime = 0, 0
+	l.queueTime, l.serverTime, l.connector.PausedFor = 0, 0, 0
 	o, err := poll(began)
 	now := time.Now()
 	failure, failed := errors.AsType[*Trouble](err)
@@ -138,7 +138,7 @@ func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 	l.nextPollAt = l.schedule.afterSuccess(began, now, o.Asked)
 	condition := cluster.Condition{State: StatePartial, Err: o.Err}
 	if o.Err == nil {
-		condition = l.checkPollDuration(now.Sub(began) - l.serverTime)
+		condition = l.checkPollDuration(now.Sub(began) - l.serverTime - l.connector.PausedFor)
 	}
 	l.logAndSetCondition(condition)
 	return nil

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -145,6 +146,43 @@ func TestPollsThatFallBehind(t *testing.T) {
 		cancel()
 		running.Wait()
 	})
+}
+
+// The wait for a paused host is no reason to raise host_limit or interval. A poll that is slow besides still says so.
+func TestPausedHostIsNotBlamedOnThePoll(t *testing.T) {
+	const host = "api.example.com:443"
+	for takes, want := range map[time.Duration]string{1500 * time.Millisecond: StateReady, 2500 * time.Millisecond: StateBehind} {
+		synctest.Test(t, func(t *testing.T) {
+			budgets := resources.NewBudgets(func() int { return 1 }, resources.Meter{})
+			spec := decodeSpec(t, "https://"+host+"/", `, "interval": "2s"`)
+			l := NewSet(Options{Clients: post.NewClients(nil), Budgets: budgets}).Loop(t.Context(), spec, claim("a"), Last{})
+			for i := range behindThreshold {
+				for other := range 3 {
+					budgets.Cooldowns.Begin(host, fmt.Sprint(i, "-", other), time.Hour)
+				}
+				err := l.Poll(func(began time.Time) (Outcome, error) {
+					release, f := l.connector.Admit(t.Context(), pipeline.Attempt{Server: host})
+					if f != nil {
+						return Outcome{}, f
+					}
+					defer release()
+					if time.Since(began) == 0 {
+						t.Error("want the poll to wait for the paused host, got no wait")
+					}
+					l.connector.RecordResponse(host, nil)
+					l.connector.EndTurn(nil)
+					time.Sleep(takes)
+					return Outcome{}, nil
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			if got := l.condition; got.State != want {
+				t.Errorf("want polls of %s to be %s, got %s: %v", takes, want, got.State, got.Err)
+			}
+		})
+	}
 }
 
 // Waiting for host_limit.rate is also reported.

@@ -29,6 +29,8 @@ type Connector struct {
 	Gauge    *Gauge // nil if the Reporter counts the connection
 	Backoff  resources.Pauses
 	Secrets  *secrets.Set // identifies the account; nil for none
+	// PausedFor adds up the time that Admit has waited for a paused host. The caller may reset it.
+	PausedFor time.Duration
 
 	turn        *limit.Turn // of the attempt in progress, or nil
 	history     limit.History

@@ -57,6 +57,7 @@ func (c *Connector) checkCooldown(server string) (_ *Failure, isPaused bool) {
 
 // awaitPausedHost is limit.Cooldowns.Await, and shows the wait.
 func (c *Connector) awaitPausedHost(ctx context.Context, server string) (isProbe bool, _ error) {
+	defer func(began time.Time) { c.PausedFor += time.Since(began) }(time.Now())
 	c.showTrying(resources.StateWaiting, nil)
 	defer times.CallAfter(longPause, func() { c.showTrying(resources.StateWaiting, errHostPaused) })()
 	return c.Kind.Budgets.Cooldowns.Await(ctx, server, c.wasServed)
