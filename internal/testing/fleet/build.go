@@ -47,7 +47,7 @@ func BuildAhead(dir string, flags ...string) (locate func() string, err error) {
 var ErrNoHistory = errors.New("the commit is not in this repository; git fetch --unshallow may bring it")
 
 // Releases are the commits of the releases in docs/upgrades.md, from 0.1 on.
-var Releases = []string{"fab449e", "698f37b", "69f4c37", "0ffba71", "447d8bf", "cbef05a"}
+var Releases = []string{"fab449e", "698f37b", "69f4c37", "0ffba71", "447d8bf", "cbef05a", "5fef99d"}
 
 // BuildOf is like Build, but uses the sources of an earlier commit.
 func BuildOf(commit, dir string, flags ...string) (string, error) {
