@@ -30,7 +30,7 @@ linters:
       forbid:
         - pattern: ^(lease\.Store|cluster\.Store|control\.Store)\.(Commit|Read|List|Count|Follow|FollowRange|Silence)$|^cluster\.(Look|Watch|Retry)$
           msg: operations and reports belong to internal/control
-        - pattern: ^context\.With(Timeout|Deadline)(Cause)?$|^resources\.WithTimeout$
+        - pattern: ^context\.With(Timeout|Deadline)(Cause)?$|^fence\.WithTimeout$
           msg: kinds and sinks use limit.WithTimeout, which checks the lease and excludes waits for a turn
         - pattern: ^context\.WithValue$
           msg: pass a parameter or a field; docs/internals/architecture.md lists the exceptions
@@ -73,51 +73,53 @@ linters:
       # A layer may import itself, the layers below it, and the external modules that its rule names. Tests may import
       # anything. A name that ends in $ excludes subpackages. TestLinks keeps the kinds out of package drm.
       rules:
-        6-protocol:
+        7-engine:
           list-mode: strict
-          files: ["${base-path}/{cluster,nearest,internal/base}/**", "!$test"]
+          files: ["${base-path}/{cluster,events,internal/base}/**", "!$test"]
           allow: [
             $gostd, &cluster github.com/drm-cluster/drm/cluster$, &base github.com/drm-cluster/drm/internal/base/,
             &xxhash github.com/cespare/xxhash/v2$, github.com/KimMachineGun/automemlimit/memlimit$, golang.org/x]
-        5-store:
+        6-stores:
           list-mode: strict
-          files: ["${base-path}/{events,lease,state}/**", "!$test"]
+          files: ["${base-path}/{lease,internal/eventlog,internal/state,internal/specs}/**", "!$test"]
           allow: [
-            $gostd, *cluster, *base, &lease github.com/drm-cluster/drm/lease$,
+            $gostd, *cluster, *base, &lease github.com/drm-cluster/drm/lease$, &events github.com/drm-cluster/drm/events$,
+            &specs github.com/drm-cluster/drm/internal/specs,
             *xxhash, go.etcd.io/etcd/api/v3, go.etcd.io/etcd/client, go.uber.org/zap$, golang.org/x/sys, google.golang.org/grpc]
-        4-control:
+        5-reports:
           list-mode: strict
-          files: ["${base-path}/internal/control/**", "!$test"]
+          files: ["${base-path}/{metrics,internal/control}/**", "!$test"]
           allow: [
-            $gostd, *cluster, *base, *lease, &control github.com/drm-cluster/drm/internal/control,
-            &events github.com/drm-cluster/drm/events$, &state github.com/drm-cluster/drm/state$, &nearest github.com/drm-cluster/drm/nearest$,
-            github.com/netresearch/go-cron$]
-        3-feeds:
+            $gostd, *cluster, *base, *lease, *events, *specs, &eventlog github.com/drm-cluster/drm/internal/eventlog$,
+            &state github.com/drm-cluster/drm/internal/state$, &control github.com/drm-cluster/drm/internal/control,
+            &metrics github.com/drm-cluster/drm/metrics, github.com/netresearch/go-cron$, github.com/prometheus]
+        4-node:
           list-mode: strict
-          files: ["${base-path}/{resources,sink,internal/feed}/**", "!$test"]
+          files: ["${base-path}/internal/{node,benchmark}/**", "!$test"]
           allow: [
-            $gostd, *cluster, *base, *lease, *events, *state, *nearest, *control, &feed github.com/drm-cluster/drm/internal/feed/,
-            github.com/drm-cluster/drm/resources, github.com/drm-cluster/drm/sink$,
+            $gostd, *cluster, *base, *lease, *events, *eventlog, *state, *control, *metrics, &node github.com/drm-cluster/drm/internal/node,
+            github.com/prometheus, go.etcd.io/etcd/api/v3, go.etcd.io/etcd/client, go.uber.org/zap$, golang.org/x/sys, google.golang.org/grpc/grpclog$]
+        3-kinds:
+          list-mode: strict
+          files: ["${base-path}/resources/*/**", "!$test"]
+          allow: [
+            $gostd, *cluster, *base, *lease, *events, *specs, *eventlog, *state, *control, *metrics, &kinds github.com/drm-cluster/drm/resources/,
             code.dny.dev/ssrf$, github.com/expr-lang/expr, github.com/golang-jwt/jwt/v5$, github.com/gomodule/redigo/redis$,
             github.com/gorilla/websocket$, github.com/icholy/digest$, github.com/nats-io, golang.org/x]
-        2-node:
+        2-assembly:
           list-mode: strict
-          files: ["${base-path}/{measure,internal/node}/**", "!$test"]
-          allow: [
-            $gostd, *cluster, *base, *lease, *events, *state, *control, *feed, github.com/drm-cluster/drm/resources,
-            github.com/drm-cluster/drm/internal/node, github.com/prometheus,
-            go.etcd.io/etcd/api/v3, go.etcd.io/etcd/client, go.uber.org/zap$, golang.org/x/sys, google.golang.org/grpc/grpclog$]
+          files: ["${base-path}/resources/*.go", "!$test"]
+          allow: [$gostd, *cluster, *base, *lease, *events, *specs, *eventlog, *state, *control, *metrics, *kinds, *node]
         1-library:
           list-mode: strict
-          files: ["${base-path}/*.go", "${base-path}/{api,drmtest,examples,kinds,metrics}/**", "!$test"]
+          files: ["${base-path}/*.go", "${base-path}/{drmtest,examples,kinds}/**", "!$test"]
           allow: [$gostd, &drm github.com/drm-cluster/drm, github.com/prometheus, go.etcd.io/etcd/client/v3$, golang.org/x]
           deny: [
             &test {pkg: github.com/drm-cluster/drm/test, desc: it is for tests},
-            &helpers {pkg: github.com/drm-cluster/drm/internal/testing, desc: it is for tests},
-            {pkg: github.com/drm-cluster/drm/internal/cli, desc: it is for the command line}]
+            &helpers {pkg: github.com/drm-cluster/drm/internal/testing, desc: it is for tests}]
         1-cli:
           list-mode: strict
-          files: ["${base-path}/{cmd,internal/cli}/**", "!$test"]
+          files: ["${base-path}/cmd/**", "!$test"]
           allow: [
             $gostd, *drm, github.com/gorilla/websocket$, github.com/prometheus, github.com/spf13, github.com/standard-webhooks,
             go.etcd.io/etcd, go.uber.org/zap$, go.yaml.in/yaml/v3$, golang.org/x]
@@ -126,8 +128,8 @@ linters:
           list-mode: strict
           files:
             - "${base-path}/*/**"
-            - "!${base-path}/{api,cluster,cmd,drmtest,events,examples,kinds,lease,measure,metrics,nearest,resources,sink,state,test}/**"
-            - "!${base-path}/internal/{base,cli,control,feed,node,testing}/**"
+            - "!${base-path}/{cluster,cmd,drmtest,events,examples,kinds,lease,metrics,resources,test}/**"
+            - "!${base-path}/internal/{base,benchmark,control,eventlog,node,specs,state,testing}/**"
           allow: [$gostd]
         pure-plan: # no clock, randomness or I/O, so that the same view gives every node the same plan
           list-mode: strict
@@ -141,19 +143,19 @@ linters:
       - linters: [errcheck] # a receive that only waits for a goroutine
         source: ^\s*<-
       - linters: [staticcheck] # its replacement, net/http, doesn't report which requests were not processed
-        path: ^resources/post/
+        path: ^resources/internal/httpclient/
         text: golang.org/x/net/http2
       - linters: [forbidigo]
         text: belong to internal/control
-        path-except: ^(cmd/|internal/node/server/|internal/cli/dev/|[^/]*$)
+        path-except: ^(cmd/|internal/node/server/|[^/]*$)
       - linters: [forbidigo]
         text: kinds and sinks use
-        path-except: ^(resources|sink|internal/feed)/
+        path-except: ^resources/[^/]+/
       - linters: [forbidigo]
         path: ^(test|internal/testing)/|_test\.go
       - linters: [staticcheck] # deprecated names are still tested
         path: _test\.go
-        text: "SA1019: \"?(github.com/drm-cluster/drm/|events|metrics|resources|state)"
+        text: "SA1019: \"?(github.com/drm-cluster/drm/|eventlog|metrics|specs|state)"
       - linters: [unparam] # test helpers read better with explicit arguments
         path: _test\.go
 

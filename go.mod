@@ -2,9 +2,6 @@ module github.com/drm-cluster/drm
 
 go 1.26.0
 
-// Code that uses the exported names of the releases. TestGoNames in test/offered checks it.
-ignore ./test/offered/names
-
 require (
 	code.dny.dev/ssrf v0.3.0
 	github.com/KimMachineGun/automemlimit v1.0.2

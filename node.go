@@ -14,7 +14,10 @@ import (
 
 // Node is a process's connection to a cluster. Its methods may be called concurrently, except Handle, HandleFunc and
 // Singleton, which must come before Run.
-type Node node.Node
+type Node coreNode
+
+// coreNode is the implementation of a Node. Packages kinds and drmtest convert between the two.
+type coreNode = node.Node
 
 func (n *Node) core() *node.Node { return (*node.Node)(n) }
 

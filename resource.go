@@ -15,7 +15,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
 )
 
 // ErrFenced means that this process has lost a resource or lock, and another process may already hold it.

@@ -217,6 +217,9 @@ func Fence(ctx context.Context) error {
 	return nil
 }
 
+// FenceHeader is the header that carries the epoch as a fencing token, so that a server can reject a stale holder.
+const FenceHeader = "drm-fence"
+
 // RightOf returns Claim.Held of the run that ctx derives from, or nil if there is no such run. The run's own context
 // uses the same clock and lease, so checking one of the two is enough.
 func RightOf(ctx context.Context) context.Context {

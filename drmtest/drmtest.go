@@ -40,6 +40,7 @@ import (
 	"github.com/drm-cluster/drm/cluster/clustertest"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -183,8 +184,8 @@ func (c *Cluster) Remove(kind, id string) {
 // is ever full.
 func (c *Cluster) Events(topic string) []events.Event {
 	var found []events.Event
-	for _, record := range c.memory.List(events.Root) {
-		if e := events.FromRecord(record); events.Match(topic, e.Topic) {
+	for _, record := range c.memory.List(eventlog.Root) {
+		if e := eventlog.FromRecord(record); eventlog.Match(topic, e.Topic) {
 			found = append(found, e)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/drmtest"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 func newEvent(topic, id, data string) events.Event {
@@ -45,13 +46,13 @@ func TestPublishedEventsCanBeRead(t *testing.T) {
 		for want, e := range map[error]events.Event{
 			events.ErrConflict: newEvent("orders", "z", "4"),
 			events.ErrInvalid:  newEvent("a/b", "", "5"),
-			events.ErrTooLarge: newEvent("orders", "", strings.Repeat("6", events.MaxBytes)),
+			events.ErrTooLarge: newEvent("orders", "", strings.Repeat("6", eventlog.MaxBytes)),
 		} {
 			if _, err := b.Publish(t.Context(), e); !errors.Is(err, want) {
 				t.Errorf("got %v, want %v", err, want)
 			}
 		}
-		time.Sleep(2 * events.MaxRetention)
+		time.Sleep(2 * eventlog.MaxRetention)
 		expectEvents(t, c, "orders", "orders/z=1", "orders/y=2")
 		expectEvents(t, c, "*", "orders/z=1", "orders/y=2", "ordersEU/x=3")
 		expectEvents(t, c, "invoices")

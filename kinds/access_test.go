@@ -16,10 +16,10 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/internal/base/certs"
+	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/testing/certtest"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/resources"
 )
 
 // A program has the same access settings as drm run: API permissions, TLS, and the directories for secret files.
@@ -40,7 +40,7 @@ func TestAccessAndSecretDirs(t *testing.T) {
 		t.Fatal(err)
 	}
 	kinds.Add(node, kinds.Options{AllowLoopback: true, SecretDirs: []string{dir}})
-	defer resources.AllowFiles() // the restriction is process-wide
+	defer specs.AllowFiles() // the restriction is process-wide
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -95,7 +95,7 @@ func TestFilesOfASpecAreLogged(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 	defer cancel()
 	running, leave := context.WithCancel(ctx)
-	resources.AllowFiles() // forgets the directories that other tests have logged
+	specs.AllowFiles() // forgets the directories that other tests have logged
 	log := logWatcher{text: "a spec reads files on this node", found: leave}
 	node, err := drm.Open(ctx, drm.Options{Prefix: "/files/", Log: slog.New(log)})
 	if err != nil {

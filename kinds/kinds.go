@@ -11,39 +11,28 @@ package kinds
 
 import (
 	"context"
+	"encoding/json"
 	"io"
-	"log/slog"
-	"os"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/footprint"
-	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/internal/node"
-	"github.com/drm-cluster/drm/internal/node/descriptors"
-	"github.com/drm-cluster/drm/internal/node/logs"
-	nodemetrics "github.com/drm-cluster/drm/internal/node/metrics"
-	"github.com/drm-cluster/drm/internal/node/server/deliveries"
-	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/httppoll"
-	"github.com/drm-cluster/drm/resources/natsconn"
-	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/resources/redis"
-	"github.com/drm-cluster/drm/resources/redisconn"
-	"github.com/drm-cluster/drm/resources/trim"
-	"github.com/drm-cluster/drm/resources/webhook"
-	"github.com/drm-cluster/drm/resources/websocket"
-	"github.com/drm-cluster/drm/sink"
 )
 
-// Message is one message that a resource has received.
-type Message = sink.Message
+// Message is one message that a resource received.
+type Message struct {
+	ID          string // unique within Source; the same in every attempt
+	Source      string // drm/<kind>/<id>, such as drm/websocket/trades
+	Type        string // such as drm.websocket.message
+	Subject     string
+	Time        time.Time // arrival time
+	Data        []byte
+	ContentType string // media type of Data; detected from Data if empty
+	Epoch       int64  // epoch of the claim under which the message was received
+	Seq         uint64 // sequence number within the epoch, starting at 1
+	Node        string // ID of the holder
+}
 
 // Options configures the built-in kinds of a node. With the zero value, the node runs all built-in kinds, writes
 // messages to standard output unless a spec names a sink, and connects to public addresses only.
@@ -84,212 +73,30 @@ type Options struct {
 
 // Add registers all built-in kinds with a node. Call it once, before Run.
 func Add(n *drm.Node, o Options) {
-	if err := nodemetrics.CheckResourcePatterns(o.ResourceMetrics); err != nil {
-		panic("drm: add kinds: ResourceMetrics: " + err.Error())
+	inner := resources.Options{
+		Stdout: o.Stdout, AllowPrivate: o.AllowPrivate, AllowLoopback: o.AllowLoopback, SinkDir: o.SinkDir, SecretDirs: o.SecretDirs,
+		MaxBacklog: o.MaxBacklog, ResourceMetrics: o.ResourceMetrics,
 	}
-	if o.Receive != nil && o.ReceiveBatch != nil {
-		panic("drm: add kinds: Receive and ReceiveBatch are both set; set only one")
+	if o.Receive != nil {
+		inner.Receive = func(ctx context.Context, m resources.Message) error { return o.Receive(ctx, Message(m)) }
 	}
-	if o.Stdout == nil {
-		o.Stdout = os.Stdout
-	}
-	(*node.Node)(n).Extend(o.newExtension)
-}
-
-// newExtension creates the runner of each kind, with the routes, metrics, services and clean-up that the runners need.
-func (o Options) newExtension(env node.Env) node.Extension {
-	resources.KeepFiles(env.OwnFiles...)
-	if len(o.SecretDirs) > 0 {
-		resources.AllowFiles(o.SecretDirs...)
-	}
-	var ext node.Extension
-	var backlogs func() map[string]int
-	counted, burst := metrics.Add(env.Metrics, Names()), &footprint.Burst{}
-	if env.Etcd != nil {
-		ext, backlogs = o.newTopicExtension(env), env.Topics.Backlogs
-	}
-	ext.Rates = rates.New(env.Node, backlogs)
-	if env.Etcd != nil {
-		counted.CollectBacklog(func() int { return env.Topics.Unread() + ext.Rates.SumStreamBacklogs() })
-	}
-	ext.Rates.MessageKinds = []string{httppoll.Kind, redis.Kind, webhook.Kind, websocket.Kind}
-	ext.QueuedKinds = ext.Rates.MessageKinds
-	if len(o.ResourceMetrics) > 0 {
-		ext.Observers = append(ext.Observers, nodemetrics.CollectResources(env.Metrics.Registry(), o.ResourceMetrics, ext.Rates))
-	}
-	meter := counted.Meter()
-	countConnect := meter.Connects
-	meter.Rates = ext.Rates
-	meter.Connects = func(kind, result string) { // on a busy machine, connects follow the starts by seconds
-		countConnect(kind, result)
-		burst.Count()
-	}
-	e := o.newDependencies(env, meter, ext.TopicFull)
-	all := newRunners(e)
-	if env.Etcd == nil {
-		all[webhook.Kind], all[trim.Kind] = etcdOnlyRunner{all[webhook.Kind]}, etcdOnlyRunner{all[trim.Kind]}
-	}
-	ext.Runners, ext.Send = all, all[websocket.Kind].(*websocket.Runner).Send
-	ext.Observers = append(ext.Observers, ext.Rates.Observe, burst.Observe)
-	ext.Services = append(ext.Services, ext.Rates.Run, burst.Run, func(context.Context) error { e.etcd.startRefresh(); return nil })
-	if o.Receive != nil || o.ReceiveBatch != nil {
-		check := newReceiveCheck(env)
-		ext.Labels = map[string]string{cluster.ReceiveLabel: "true"}
-		ext.Observers, ext.Services = append(ext.Observers, check.observe), append(ext.Services, check.run)
-	}
-	trackRun, trackStop, readCertificates := resources.TrackCertificates()
-	ext.Observers, ext.Certificates = append(ext.Observers, trackStop), readCertificates
-	ext.BeforeRun = func(c cluster.Claim) {
-		if all[c.Key.Kind] != nil {
-			resources.TellFiles(c, e.log)
-			trackRun(c)
+	if o.ReceiveBatch != nil {
+		inner.ReceiveBatch = func(ctx context.Context, batch []resources.Message) error {
+			own := make([]Message, len(batch))
+			for i, m := range batch {
+				own[i] = Message(m)
+			}
+			return o.ReceiveBatch(ctx, own)
 		}
 	}
-	ext.Close = func() {
-		defer e.etcd.close()
-		e.clients.Close()
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		defer cancel()
-		if err := e.sinks.Close(ctx); err != nil {
-			env.Log.Warn("close sinks", "err", err)
-		}
-	}
-	return ext
+	resources.Add((*node.Node)(n), inner)
 }
 
-// newTopicExtension returns the part of the extension that reads the event log, and so needs etcd.
-func (o Options) newTopicExtension(env node.Env) node.Extension {
-	webhooks, trimmer := webhook.NewOperator(env.Etcd), newTrimCreator(env.Etcd, env.Log)
-	return node.Extension{
-		RetryEvents: map[string]func(context.Context, string) (int, error){webhook.Kind: webhooks.Retry},
-		Routes:      deliveries.Routes(webhooks),
-		Services:    []func(context.Context) error{func(ctx context.Context) error { trimmer.run(ctx); return nil }},
-		EnsureTrim:  trimmer.request,
-		TopicFull:   trim.NewGate(env.Topics, env.Etcd, o.MaxBacklog, env.Log).Full,
-	}
-}
+// Names returns the names of the built-in kinds, sorted.
+func Names() []string { return resources.Names() }
 
-// newDependencies creates the clients, egress guard, rate limits and sinks that all runners share.
-func (o Options) newDependencies(env node.Env, meter resources.Meter, topicFull func(context.Context, string) error) dependencies {
-	files, err := descriptors.Read()
-	if err != nil {
-		env.Log.Warn("the open file limit is unknown, so no files are reserved for etcd", "err", err)
-	} else if files.Limit > 0 {
-		env.Log.Info("the open file limit bounds the connections of resources", "connections", files.Resources, "limit", files.Limit)
-	}
-	etcd := newEtcdAddresses(env.Etcd, env.Log)
-	egressGuard := &resources.Guard{
-		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, StoreNow: etcd.current,
-		Descriptors: files.Resources, Meter: meter,
-	}
-	e := dependencies{
-		origin: webhookOrigin(env.Etcd), userAgent: "drm/" + env.Version, store: env.Etcd, topics: env.Topics, book: env.Book, egressGuard: egressGuard,
-		budgets: resources.NewBudgets(func() int { return env.Stats().Working }, meter),
-		clients: post.NewClients(egressGuard), dialer: redisconn.NewDialer(egressGuard),
-		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), allRunners: env.Runners, etcd: etcd, publish: env.Publish,
-	}
-	e.nats = natsconn.New(natsconn.Options{Guard: egressGuard, Name: e.userAgent + " " + env.Node, Log: e.log})
-	e.pulls = pull.NewSet(pull.Options{Clients: e.clients, Budgets: e.budgets, Agent: e.userAgent, Meter: meter, Log: e.log})
-	e.sinks = sink.NewSet(sink.Options{
-		Stdout: o.Stdout, Receive: o.Receive, ReceiveBatch: o.ReceiveBatch, Clients: e.clients, NATS: e.nats, Redis: e.dialer, Dir: o.SinkDir,
-		Publish: env.Publish, Full: topicFull, Meter: meter,
-	})
-	return e
-}
+// Check validates a spec of a built-in kind. It needs neither etcd nor a network.
+func Check(kind string, spec json.RawMessage) error { return resources.Check(kind, spec) }
 
-// receiveCheck runs on a node with a Receive callback, and warns about each node that runs the built-in kinds without
-// one. Such a node writes the messages of feeds without a sink to its own standard output.
-type receiveCheck struct {
-	env    node.Env
-	joined chan struct{}
-}
-
-func newReceiveCheck(env node.Env) receiveCheck { return receiveCheck{env, make(chan struct{}, 1)} }
-
-// observe triggers a check when this or another node joins. It doesn't block.
-func (c receiveCheck) observe(e cluster.Event) {
-	if e.Type == cluster.NodeJoined || e.Type == cluster.TermStarted {
-		select {
-		case c.joined <- struct{}{}:
-		default:
-		}
-	}
-}
-
-// run checks the cluster after each join, until ctx ends.
-func (c receiveCheck) run(ctx context.Context) error {
-	warned := map[string]bool{}
-	for {
-		select {
-		case <-c.joined:
-			warned = warnOfNodesWithoutReceive(ctx, c.env, warned)
-		case <-ctx.Done():
-			return nil
-		}
-	}
-}
-
-// warnOfNodesWithoutReceive logs each node without a Receive callback that is not in warned, and returns the set of all
-// such nodes.
-func warnOfNodesWithoutReceive(ctx context.Context, env node.Env, warned map[string]bool) map[string]bool {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	info, err := env.Cluster(ctx)
-	if err != nil {
-		return warned
-	}
-	without := map[string]bool{}
-	for _, n := range info.Nodes {
-		if n.Labels[cluster.ReceiveLabel] != "" || !slices.Contains(n.Kinds, websocket.Kind) {
-			continue
-		}
-		without[n.ID] = true
-		if !warned[n.ID] {
-			env.Log.Warn("another node has no Receive callback: feeds without a sink that it holds go to its standard output",
-				"peer", n.ID, "hint", `give those specs "sink": {"type": "receive"}`)
-		}
-	}
-	return without
-}
-
-// trimCreator creates the resource trim/topics, which deletes old events and state. It waits until this node first
-// stores state or publishes an event, so a cluster that does neither never has that resource.
-type trimCreator struct {
-	store     *lease.Store
-	log       *slog.Logger
-	once      sync.Once
-	requested chan struct{}
-}
-
-// trimRetryInterval is the delay between attempts to create the trim resource.
-const trimRetryInterval = 10 * time.Second
-
-func newTrimCreator(store *lease.Store, log *slog.Logger) *trimCreator {
-	return &trimCreator{store: store, log: log, requested: make(chan struct{})}
-}
-
-// request makes run create the trim resource. It doesn't block, and may be called any number of times.
-func (t *trimCreator) request() { t.once.Do(func() { close(t.requested) }) }
-
-// run waits for request, and then creates the trim resource unless it exists. It retries until ctx ends.
-func (t *trimCreator) run(ctx context.Context) {
-	select {
-	case <-t.requested:
-	case <-ctx.Done():
-		return
-	}
-	retry := time.NewTicker(trimRetryInterval)
-	defer retry.Stop()
-	for {
-		err := trim.Provide(ctx, t.store)
-		if err == nil || ctx.Err() != nil {
-			return
-		}
-		t.log.Warn("the trim resource, which deletes old events, can't be created; retrying", "err", err)
-		select {
-		case <-retry.C:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
+// Schema returns the JSON Schema of a built-in kind's specs, with a description of each field.
+func Schema(kind string) (map[string]any, error) { return resources.Schema(kind) }

@@ -13,9 +13,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/rates"
-	"github.com/drm-cluster/drm/internal/node/metrics"
 	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/metrics/rates"
 )
 
 var update = flag.Bool("update", false, "rewrite deploy/grafana/drm.json and the list in docs/reference/metrics.md")
@@ -47,7 +46,7 @@ func TestTypesFollowFromNames(t *testing.T) {
 func scrapeAllFamilies(t *testing.T) map[string]*dto.MetricFamily {
 	t.Helper()
 	m := newMetricsWithSchedule()
-	observe := metrics.CollectResources(m.Registry(), []string{"*/*"}, &rates.Rates{MessageKinds: []string{"websocket"}})
+	observe := CollectResources(m.Registry(), []string{"*/*"}, &rates.Rates{MessageKinds: []string{"websocket"}})
 	observe(cluster.Event{Type: cluster.Started, Key: cluster.Key{Kind: "websocket", ID: "trades"}})
 	return scrapeFamilies(t, m)
 }

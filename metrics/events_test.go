@@ -14,8 +14,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/node/metrics"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 var (
@@ -25,12 +24,12 @@ var (
 )
 
 // exerciseAll updates the metrics with known and unknown label values.
-func exerciseAll(m *Metrics) {
-	for _, t := range metrics.EventTypes {
+func exerciseAll(m *KindMetrics) {
+	for _, t := range EventTypes {
 		m.Observe(cluster.Event{Type: t, Key: key, Reason: "lost", Count: 2, Drift: 1, Gap: 30 * time.Millisecond, Err: errTest})
 		m.Observe(cluster.Event{Type: t, Key: unknownKey, Reason: "unheard of", Count: 2, Gap: -1})
 	}
-	for _, op := range append(metrics.StoreOps, metrics.OpRenew, "unheard of") {
+	for _, op := range append(StoreOps, OpRenew, "unheard of") {
 		m.Request(op, time.Millisecond, errTest)
 	}
 	m.Space(3<<20, 5<<20, 2<<30)
@@ -38,15 +37,15 @@ func exerciseAll(m *Metrics) {
 	m.WatchRestart("unheard of")
 	meter := m.Meter()
 	for _, kind := range []string{key.Kind, unknownKey.Kind} {
-		meter.Connection(kind, "", resources.StateConnected)
-		meter.Connect(kind, resources.ConnectOK)
+		meter.Connection(kind, "", control.StateConnected)
+		meter.Connect(kind, ConnectOK)
 		meter.Receive(kind)
-		meter.Drop(kind, resources.DropTooBig, 3)
-		meter.Miss(kind, resources.Gap{To: time.Now()})
+		meter.Drop(kind, DropTooBig, 3)
+		meter.Miss(kind, 0)
 	}
-	meter.Send(resources.SinkHTTP, time.Second, false)
-	meter.Block(resources.BlockLoopback)
-	meter.Trim(resources.TrimMaxEvents, 2)
+	meter.Send(SinkHTTP, time.Second, false)
+	meter.Block(BlockLoopback)
+	meter.Trim(TrimMaxEvents, 2)
 	slog.New(m.CountLogs(slog.NewTextHandler(io.Discard, nil))).Error("disk full")
 }
 
@@ -112,7 +111,7 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// Every event type and reason of package cluster must be listed in internal/node/metrics. An unlisted event would have no
+// Every event type and reason of package cluster must be listed in metrics. An unlisted event would have no
 // series until it first occurs, and an unlisted reason would be counted as "other".
 func TestEveryEventTypeAndReasonIsListed(t *testing.T) {
 	declared := map[string][]string{} // by the constant's name prefix or type
@@ -144,10 +143,10 @@ func TestEveryEventTypeAndReasonIsListed(t *testing.T) {
 		return true
 	})
 	var types []string
-	for _, e := range metrics.EventTypes {
+	for _, e := range EventTypes {
 		types = append(types, string(e))
 	}
-	for family, here := range map[string][]string{"EventType": types, "Change": metrics.ChangeReasons, "Unheld": metrics.UnheldReasons} {
+	for family, here := range map[string][]string{"EventType": types, "Change": ChangeReasons, "Unheld": UnheldReasons} {
 		slices.Sort(declared[family])
 		if here = slices.Sorted(slices.Values(here)); len(here) == 0 || !slices.Equal(here, declared[family]) {
 			t.Errorf("%s: package cluster declares %q, known here are %q", family, declared[family], here)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 func goversion(t *testing.T) string { t.Helper(); return runtime.Version() }
@@ -43,21 +43,20 @@ func TestRequests(t *testing.T) {
 func TestMeter(t *testing.T) {
 	m := newTestMetrics(cluster.Stats{})
 	meter := m.Meter()
-	meter.Connection("websocket", "", resources.StateConnecting)
-	meter.Connection("websocket", resources.StateConnecting, resources.StateConnected)
-	meter.Connection("websocket", "", resources.StateConnecting)
-	meter.Connect("websocket", resources.ConnectOK)
+	meter.Connection("websocket", "", control.StateConnecting)
+	meter.Connection("websocket", control.StateConnecting, control.StateConnected)
+	meter.Connection("websocket", "", control.StateConnecting)
+	meter.Connect("websocket", ConnectOK)
 	meter.Receive("websocket")
-	meter.Drop("websocket", resources.DropBufferFull, 7)
+	meter.Drop("websocket", DropBufferFull, 7)
 	meter.Drop("made-up", "mood", 2)
-	began := time.Unix(1_700_000_000, 0)
-	meter.Miss("websocket", resources.Gap{From: began, To: began.Add(90 * time.Second)})
-	meter.Miss("websocket", resources.Gap{To: began})
-	meter.Miss("websocket", resources.Gap{From: began, To: began.Add(-time.Second)}) // clock skew
-	meter.Send(resources.SinkStdout, time.Second, true)
-	meter.Send(resources.SinkHTTP, 2*time.Second, false)
-	meter.Block(resources.BlockMetadata)
-	meter.Trim(resources.TrimMaxEvents, 7)
+	meter.Miss("websocket", 90*time.Second)
+	meter.Miss("websocket", 0)
+	meter.Miss("websocket", 0)
+	meter.Send(SinkStdout, time.Second, true)
+	meter.Send(SinkHTTP, 2*time.Second, false)
+	meter.Block(BlockMetadata)
+	meter.Trim(TrimMaxEvents, 7)
 	expectSeries(t, m, map[string]float64{
 		`drm_connections{kind="websocket",state="connected"}`:               1,
 		`drm_connections{kind="websocket",state="connecting"}`:              1,
@@ -82,16 +81,16 @@ func TestMeter(t *testing.T) {
 func TestDeliveryMeter(t *testing.T) {
 	m := newTestMetrics(cluster.Stats{})
 	meter := m.Meter()
-	meter.Attempt(resources.Attempt5xx, 2*time.Second)
-	meter.Delivery(resources.FateWaiting)
+	meter.Attempt(Attempt5xx, 2*time.Second)
+	meter.Delivery(FateWaiting)
 	meter.Lag(-time.Second)
 	meter.InDoubt(3)
 	meter.InDoubt(-1)
 	meter.Disable(true)
-	meter.Breaker("", resources.BreakerClosed)
-	meter.Breaker("", resources.BreakerClosed)
-	meter.Breaker(resources.BreakerClosed, resources.BreakerOpen)
-	meter.Breaker(resources.BreakerOpen, resources.BreakerOpen)
+	meter.Breaker("", BreakerClosed)
+	meter.Breaker("", BreakerClosed)
+	meter.Breaker(BreakerClosed, BreakerOpen)
+	meter.Breaker(BreakerOpen, BreakerOpen)
 	m.Wrote("done", time.Second)
 	m.Wrote("fenced", time.Second)
 	expectSeries(t, m, map[string]float64{
@@ -112,7 +111,7 @@ func TestDeliveryMeter(t *testing.T) {
 }
 
 func TestBacklog(t *testing.T) {
-	m, backlog := New(Options{}), 7
+	m, backlog := newKindMetrics(testOptions{}), 7
 	m.CollectBacklog(func() int { return backlog })
 	expectSeries(t, m, map[string]float64{"drm_event_backlog": 7})
 	backlog = 3

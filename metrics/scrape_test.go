@@ -22,33 +22,32 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/certs"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/node/metrics"
 	"github.com/drm-cluster/drm/internal/node/server"
 )
 
 // newTestMetrics returns the metrics of a new node whose gauges read stats.
-func newTestMetrics(stats cluster.Stats) *Metrics {
-	m := New(Options{Node: "a", Version: "v1.2.3", Revision: "abc", Kinds: []string{"websocket", "redis"}})
+func newTestMetrics(stats cluster.Stats) *KindMetrics {
+	m := newKindMetrics(testOptions{Node: "a", Version: "v1.2.3", Revision: "abc", Kinds: []string{"websocket", "redis"}})
 	m.Collect(func() cluster.Stats { return stats })
 	m.CollectBacklog(func() int { return 0 })
 	return m
 }
 
 // newMetricsWithSchedule returns the metrics of a new node in a cluster with one schedule, which has run.
-func newMetricsWithSchedule() *Metrics {
+func newMetricsWithSchedule() *KindMetrics {
 	m := newTestMetrics(cluster.Stats{})
 	run := control.RunReport{Run: control.Run{Result: control.RunSucceeded}, DurationMS: new(int64(1500))}
-	metrics.CollectSchedules(m.Metrics, func() ([]control.Schedule, bool) {
+	CollectSchedules(m.Metrics, func() ([]control.Schedule, bool) {
 		return []control.Schedule{{Name: "backup", Runs: []control.RunReport{run}}}, true
 	})
-	metrics.CollectAlarm(m.Metrics, func() string { return "" })
-	metrics.CollectEndpoints(m.Metrics, func() map[string]error { return map[string]error{"127.0.0.1:2379": nil} })
-	metrics.CollectCertificates(m.Metrics, func() []certs.Expiry { return []certs.Expiry{{Use: certs.UseListen}} })
+	CollectAlarm(m.Metrics, func() string { return "" })
+	CollectEndpoints(m.Metrics, func() map[string]error { return map[string]error{"127.0.0.1:2379": nil} })
+	CollectCertificates(m.Metrics, func() []certs.Expiry { return []certs.Expiry{{Use: certs.UseListen}} })
 	return m
 }
 
 // scrape fetches the metrics over HTTP, as Prometheus does.
-func scrape(t *testing.T, m *Metrics) []byte {
+func scrape(t *testing.T, m *KindMetrics) []byte {
 	t.Helper()
 	server := httptest.NewServer(m.Handler())
 	defer server.Close()
@@ -76,7 +75,7 @@ func TestOpenMetrics(t *testing.T) {
 }
 
 // scrapeFamilies scrapes and parses the metrics.
-func scrapeFamilies(t *testing.T, m *Metrics) map[string]*dto.MetricFamily {
+func scrapeFamilies(t *testing.T, m *KindMetrics) map[string]*dto.MetricFamily {
 	t.Helper()
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	all, err := parser.TextToMetricFamilies(bytes.NewReader(scrape(t, m)))
@@ -87,7 +86,7 @@ func scrapeFamilies(t *testing.T, m *Metrics) map[string]*dto.MetricFamily {
 }
 
 // scrapeSeries returns a scrape as a map from name{label="value",…} to value. A histogram yields its _count and _sum.
-func scrapeSeries(t *testing.T, m *Metrics) map[string]float64 {
+func scrapeSeries(t *testing.T, m *KindMetrics) map[string]float64 {
 	t.Helper()
 	flat := map[string]float64{}
 	for name, family := range scrapeFamilies(t, m) {
@@ -119,7 +118,7 @@ func formatLabels(metric *dto.Metric) string {
 }
 
 // expectSeries checks that a scrape has the expected values.
-func expectSeries(t *testing.T, m *Metrics, expected map[string]float64) {
+func expectSeries(t *testing.T, m *KindMetrics, expected map[string]float64) {
 	t.Helper()
 	got := scrapeSeries(t, m)
 	for name, v := range expected {
@@ -133,7 +132,7 @@ func expectSeries(t *testing.T, m *Metrics, expected map[string]float64) {
 func TestScrapeIsClean(t *testing.T) {
 	busy := newTestMetrics(busyStats())
 	exerciseAll(busy)
-	for name, m := range map[string]*Metrics{"fresh": newTestMetrics(cluster.Stats{}), "busy": busy, "schedule": newMetricsWithSchedule()} {
+	for name, m := range map[string]*KindMetrics{"fresh": newTestMetrics(cluster.Stats{}), "busy": busy, "schedule": newMetricsWithSchedule()} {
 		t.Run(name, func(t *testing.T) {
 			body := scrape(t, m)
 			problems, err := promlint.New(bytes.NewReader(body)).Lint()
@@ -172,7 +171,7 @@ func TestEverythingStartsAtZero(t *testing.T) {
 }
 
 // listDescribed returns the descriptions of drm's registered metrics, by name.
-func listDescribed(m *Metrics) map[string]string {
+func listDescribed(m *KindMetrics) map[string]string {
 	descs := make(chan *prometheus.Desc)
 	go func() {
 		m.Registry().Describe(descs)
@@ -214,7 +213,7 @@ func TestScrape(t *testing.T) {
 	stats := func() cluster.Stats {
 		return cluster.Stats{At: time.Now(), Term: 7, Planned: true, Trust: time.Hour, Resources: map[string]int{"websocket": 3, "redis": 1}}
 	}
-	m := New(Options{Node: "a", Kinds: []string{"websocket"}})
+	m := newKindMetrics(testOptions{Node: "a", Kinds: []string{"websocket"}})
 	m.Collect(stats)
 	body := fetchMetrics(t, server.New(server.Options{
 		Cluster: server.Cluster{Stats: stats}, Control: control.New(control.Config{}), Metrics: m.Handler(), Node: "a",

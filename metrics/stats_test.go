@@ -72,7 +72,7 @@ func TestGauges(t *testing.T) {
 func TestStateFallsToZero(t *testing.T) {
 	var now atomic.Pointer[cluster.Stats]
 	now.Store(&cluster.Stats{Held: map[string]map[string]int{"websocket": {"dreaming": 3}}})
-	m := New(Options{Kinds: []string{"websocket"}})
+	m := newKindMetrics(testOptions{Kinds: []string{"websocket"}})
 	m.Collect(func() cluster.Stats { return *now.Load() })
 	expectSeries(t, m, map[string]float64{`drm_resources{kind="websocket",state="dreaming"}`: 3})
 	now.Store(&cluster.Stats{})
@@ -98,7 +98,7 @@ func TestTrustRunsOut(t *testing.T) {
 }
 
 // gatherGauge reads one gauge directly from the registry, because a synctest bubble can't use sockets.
-func gatherGauge(t *testing.T, m *Metrics, name string) float64 {
+func gatherGauge(t *testing.T, m *KindMetrics, name string) float64 {
 	t.Helper()
 	c := m.Registry()
 	all, err := c.Gather()

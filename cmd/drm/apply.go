@@ -13,9 +13,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/drm-cluster/drm/cmd/drm/internal/specfile"
+	"github.com/drm-cluster/drm/cmd/drm/internal/terminal"
 	"github.com/drm-cluster/drm/internal/base/callback"
-	"github.com/drm-cluster/drm/internal/cli/specfile"
-	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
 )
 

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/cli/dev"
-	"github.com/drm-cluster/drm/internal/cli/diagnose"
-	"github.com/drm-cluster/drm/internal/cli/terminal"
+	"github.com/drm-cluster/drm/cmd/drm/internal/dev"
+	"github.com/drm-cluster/drm/cmd/drm/internal/diagnose"
+	"github.com/drm-cluster/drm/cmd/drm/internal/terminal"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/node/logs"
 )

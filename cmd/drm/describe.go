@@ -20,8 +20,8 @@ import (
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/control/history"
-	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/kinds"
+	"github.com/drm-cluster/drm/metrics/rates"
 )
 
 func newDescribe(p process) *cobra.Command {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/drm-cluster/drm/internal/cli/dev"
+	"github.com/drm-cluster/drm/cmd/drm/internal/dev"
 	"github.com/drm-cluster/drm/internal/node"
 )
 

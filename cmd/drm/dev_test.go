@@ -9,7 +9,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/cluster"
 )
 
 // The feed sends messages, logs connections with their epochs, and shuts down cleanly while a client is connected.
@@ -19,7 +19,7 @@ func TestFeedCommand(t *testing.T) {
 	url := strings.TrimSuffix(feed.awaitLine(t, `^serving (ws://127\.0\.0\.1:\d+/NAME)$`)[1], "NAME")
 	dial := func(id, epoch string) *websocket.Conn {
 		t.Helper()
-		conn, _, err := websocket.DefaultDialer.Dial(url+id, http.Header{resources.FenceHeader: {epoch}})
+		conn, _, err := websocket.DefaultDialer.Dial(url+id, http.Header{cluster.FenceHeader: {epoch}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/drm-cluster/drm/internal/cli/diagnose"
-	"github.com/drm-cluster/drm/internal/cli/terminal"
+	"github.com/drm-cluster/drm/cmd/drm/internal/diagnose"
+	"github.com/drm-cluster/drm/cmd/drm/internal/terminal"
 )
 
 func newDoctor(p process) *cobra.Command {

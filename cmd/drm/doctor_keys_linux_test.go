@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/internal/cli/diagnose"
+	"github.com/drm-cluster/drm/cmd/drm/internal/diagnose"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 

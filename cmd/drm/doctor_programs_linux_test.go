@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/internal/cli/diagnose"
+	"github.com/drm-cluster/drm/cmd/drm/internal/diagnose"
 	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/kinds"
 )

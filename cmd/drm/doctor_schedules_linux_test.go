@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/cli/diagnose"
+	"github.com/drm-cluster/drm/cmd/drm/internal/diagnose"
 )
 
 func TestDoctorOfSchedules(t *testing.T) {

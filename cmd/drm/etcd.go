@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/cmd/drm/internal/dev"
 	"github.com/drm-cluster/drm/internal/base/certs"
-	"github.com/drm-cluster/drm/internal/cli/dev"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/lease"
 )

@@ -11,11 +11,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/drm-cluster/drm/cmd/drm/internal/specfile"
+	"github.com/drm-cluster/drm/cmd/drm/internal/terminal"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/cloudevent"
 	"github.com/drm-cluster/drm/internal/base/text"
-	"github.com/drm-cluster/drm/internal/cli/specfile"
-	"github.com/drm-cluster/drm/internal/cli/terminal"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 // publishResult is the JSON output of drm publish for one event.
@@ -115,7 +116,7 @@ func (o *operator) publishLines(ctx context.Context, template events.Event, inpu
 // readLines sends each record of input to lines, and closes the channel at the end of the input or of ctx.
 func readLines(ctx context.Context, input io.Reader, lines chan<- text.Line) {
 	defer close(lines)
-	for line := range text.Records(input, events.MaxBytes) {
+	for line := range text.Records(input, eventlog.MaxBytes) {
 		select {
 		case lines <- line:
 		case <-ctx.Done():
@@ -172,7 +173,7 @@ func (o *operator) publishBatch(ctx context.Context, template events.Event, line
 // element of es.
 func (o *operator) publish(ctx context.Context, es []events.Event) []error {
 	for i := range es {
-		es[i].ContentType = resources.ContentOf("", es[i].Data)
+		es[i].ContentType = cloudevent.ContentOf("", es[i].Data)
 	}
 	failed := make([]error, len(es))
 	for i, r := range o.control.Publish(ctx, es) {
@@ -216,7 +217,7 @@ func newEvents(p process) *cobra.Command {
 			}
 			var from *events.Position
 			if cmd.Flags().Changed("after") {
-				at, err := events.ParsePosition(after)
+				at, err := eventlog.ParsePosition(after)
 				if err != nil {
 					return withExitCode(exitUsage, err)
 				}

@@ -11,7 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
@@ -67,7 +67,7 @@ func TestPublish(t *testing.T) {
 func TestPublishLinesAsSaved(t *testing.T) {
 	t.Parallel()
 	env := etcdEnv(etcdtest.Start(t).Endpoint)
-	long := strings.Repeat("x", events.MaxBytes)
+	long := strings.Repeat("x", eventlog.MaxBytes)
 	for topic, c := range map[string]struct {
 		input, wantText string
 		published       int

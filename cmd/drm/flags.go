@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/drm-cluster/drm/internal/base/nearest"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/nearest"
 )
 
 const (

@@ -9,10 +9,11 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/drm-cluster/drm/cmd/drm/internal/specfile"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/cli/specfile"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 // This file has the flags that several commands share. TestSharedFlags checks that no command defines its own.
@@ -132,7 +133,7 @@ func (t *timeFlag) Set(s string) error {
 	if _, isTime := times.Parse(s); isTime || s == "" {
 		return nil
 	}
-	position, err := events.ParsePosition(s)
+	position, err := eventlog.ParsePosition(s)
 	if err != nil || !t.takesPosition {
 		return errors.New("it must be " + t.describeValues())
 	}

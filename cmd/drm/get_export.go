@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/cli/specfile"
-	"github.com/drm-cluster/drm/internal/cli/terminal"
+	"github.com/drm-cluster/drm/cmd/drm/internal/specfile"
+	"github.com/drm-cluster/drm/cmd/drm/internal/terminal"
 	"github.com/drm-cluster/drm/resources/trim"
 )
 

@@ -18,15 +18,15 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/cmd/drm/internal/terminal"
+	"github.com/drm-cluster/drm/internal/base/nearest"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/text"
-	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/internal/node/server"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/nearest"
 	"github.com/drm-cluster/drm/resources/webhook"
 )
 

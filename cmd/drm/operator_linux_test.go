@@ -14,10 +14,10 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/internal/testing/fleet"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/internal/testing/wait"
+	"github.com/drm-cluster/drm/metrics/rates"
 	"github.com/drm-cluster/drm/resources/trim"
 )
 

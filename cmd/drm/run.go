@@ -12,8 +12,8 @@ import (
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/internal/node/supervise"
+	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
 )
 
 func newRun(p process) *cobra.Command {
@@ -125,7 +125,7 @@ func (n *nodeProcess) reload(store *lease.Store) {
 		cfg, err = n.etcdConfig(n.log)
 	}
 	if err == nil {
-		resources.KeepFiles(cfg.Cert, cfg.Key) // the paths may have changed
+		specs.KeepFiles(cfg.Cert, cfg.Key) // the paths may have changed
 		err = store.Reload(cfg)
 	}
 	if err != nil {

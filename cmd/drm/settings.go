@@ -10,11 +10,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/cli/dev"
+	"github.com/drm-cluster/drm/cmd/drm/internal/dev"
 	"github.com/drm-cluster/drm/internal/node"
-	"github.com/drm-cluster/drm/internal/node/metrics"
 	"github.com/drm-cluster/drm/internal/node/page"
 	"github.com/drm-cluster/drm/internal/node/server"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 const (

@@ -9,7 +9,6 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/resources/pull"
 )
 
 func newTrigger(p process) *cobra.Command {
@@ -49,7 +48,7 @@ func (o *operator) trigger(ctx context.Context, key cluster.Key) error {
 	wait := ""
 	if r.Holder == "" {
 		wait = "; it polls once a node holds it"
-	} else if r.State == pull.StateThrottled {
+	} else if r.State == control.StateThrottled {
 		wait = "; it polls after the delay that the server has requested"
 	}
 	_, err = fmt.Fprintf(o.stdout, "%s is triggered%s\n", key, wait)

@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/drm-cluster/drm/internal/cli/specfile"
+	"github.com/drm-cluster/drm/cmd/drm/internal/specfile"
+	"github.com/drm-cluster/drm/internal/base/nearest"
+	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/nearest"
-	"github.com/drm-cluster/drm/resources"
 )
 
 func newValidate(p process) *cobra.Command {
@@ -123,7 +123,7 @@ func newSchema(p process) *cobra.Command {
 func printFields(out io.Writer, schema map[string]any, field string) error {
 	var text strings.Builder
 	known := map[string]bool{} // a field occurs once for each type that has it
-	resources.EachField(schema, func(path string, f map[string]any) {
+	specs.EachField(schema, func(path string, f map[string]any) {
 		if !known[path] && (path == field || strings.HasPrefix(path, field+".")) {
 			fmt.Fprintf(&text, "%s\n%s", path, wrapIndented(fmt.Sprint(f["description"])))
 			for _, fact := range []struct{ keyword, name string }{{"enum", "one of"}, {"default", "default"}} {

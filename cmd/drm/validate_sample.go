@@ -11,17 +11,17 @@ import (
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/cmd/drm/internal/specfile"
+	"github.com/drm-cluster/drm/cmd/drm/internal/terminal"
 	"github.com/drm-cluster/drm/internal/base/text"
-	"github.com/drm-cluster/drm/internal/cli/specfile"
-	"github.com/drm-cluster/drm/internal/cli/terminal"
-	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/kinds"
+	"github.com/drm-cluster/drm/resources"
 )
 
 // sampleResult is the JSON output of drm validate --sample for its spec.
 type sampleResult struct {
 	specfile.Result
-	Steps []*sample.Step `json:"sample"`
+	Steps []*resources.SampleStep `json:"sample"`
 }
 
 // trySamples runs the sample files through the spec that reader has read, and prints the report. results are those of
@@ -31,7 +31,7 @@ func (p process) trySamples(ctx context.Context, reader *specfile.Reader, result
 	if len(wanted) != 1 {
 		return withExitCode(exitUsage, fmt.Errorf("--sample needs exactly one spec, but there are %d; name a file that has only one", len(wanted)))
 	}
-	in := sample.Input{Key: wanted[0].Key, Spec: wanted[0].Spec, Kinds: kinds.Names(), Check: kinds.Check}
+	in := resources.SampleInput{Key: wanted[0].Key, Spec: wanted[0].Spec, Kinds: kinds.Names(), Check: kinds.Check}
 	name := strings.TrimSuffix(filepath.Base(wanted[0].File), filepath.Ext(wanted[0].File))
 	if name == "-" || cluster.CheckID(name) != nil {
 		name = "sample"
@@ -47,12 +47,12 @@ func (p process) trySamples(ctx context.Context, reader *specfile.Reader, result
 		}
 		in.Samples = append(in.Samples, content)
 	}
-	steps, err := sample.Try(ctx, in)
+	steps, err := resources.TrySample(ctx, in)
 	if err != nil {
 		return withExitCode(exitUsage, err)
 	}
 	result := results[slices.IndexFunc(results, func(r specfile.Result) bool { return !r.Skipped })]
-	result.Valid = !slices.ContainsFunc(steps, func(s *sample.Step) bool { return s.Type == sample.Error })
+	result.Valid = !slices.ContainsFunc(steps, func(s *resources.SampleStep) bool { return s.Type == resources.SampleError })
 	if p.output == "json" {
 		err = printJSON(p.stdout, []sampleResult{{result, steps}})
 	} else {
@@ -65,7 +65,7 @@ func (p process) trySamples(ctx context.Context, reader *specfile.Reader, result
 }
 
 // printSteps prints each step after its type, and then a summary.
-func printSteps(out io.Writer, key cluster.Key, steps []*sample.Step) {
+func printSteps(out io.Writer, key cluster.Key, steps []*resources.SampleStep) {
 	counts := map[string]int{}
 	for i, s := range steps {
 		if i > 0 && slices.Contains([]string{"response", "message", "event", "ping", "next page", "next poll"}, s.Type) {
@@ -79,11 +79,11 @@ func printSteps(out io.Writer, key cluster.Key, steps []*sample.Step) {
 		}
 	}
 	var summary []string
-	for _, noun := range []string{"message", "event", "item", "resource", "filtered", "duplicate", sample.Warning, sample.Error} {
+	for _, noun := range []string{"message", "event", "item", "resource", "filtered", "duplicate", resources.SampleWarning, resources.SampleError} {
 		switch n := counts[noun]; {
 		case n > 0 && noun == "filtered":
 			summary = append(summary, fmt.Sprint(n, " filtered"))
-		case n > 0 || noun == sample.Error:
+		case n > 0 || noun == resources.SampleError:
 			summary = append(summary, terminal.Count(n, noun))
 		}
 	}
@@ -91,7 +91,7 @@ func printSteps(out io.Writer, key cluster.Key, steps []*sample.Step) {
 }
 
 // formatStep returns the lines of a step. Data that would be sent has lines of its own. Other data is only previewed.
-func formatStep(s *sample.Step) []string {
+func formatStep(s *resources.SampleStep) []string {
 	const maxPreview = 200 // characters
 	head, body := []string{"", s.Field, s.Text, ""}, ""
 	if s.ID != "" {

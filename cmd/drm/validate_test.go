@@ -15,11 +15,11 @@ import (
 
 	"github.com/google/jsonschema-go/jsonschema"
 
-	"github.com/drm-cluster/drm/internal/cli/specfile"
+	"github.com/drm-cluster/drm/cmd/drm/internal/specfile"
+	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/internal/testing/spectest"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/resources"
 )
 
 // All files in examples, and the complete example on each kind's page, are valid.
@@ -222,7 +222,7 @@ func TestValidationNeverPanics(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var all *resources.Mistakes
+			var all *specs.Mistakes
 			if err := kinds.Check(kind, text); err != nil && (!errors.As(err, &all) || all.All[0].Line != 1) {
 				t.Errorf("%s %s: %v", kind, text, err)
 			}

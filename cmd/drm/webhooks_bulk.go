@@ -10,8 +10,8 @@ import (
 	"sync"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/cmd/drm/internal/terminal"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources/webhook"
 )

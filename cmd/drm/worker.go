@@ -17,15 +17,15 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/cmd/drm/internal/terminal"
 	"github.com/drm-cluster/drm/internal/base/footprint"
-	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/node/descriptors"
 	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/internal/node/server"
 	"github.com/drm-cluster/drm/internal/node/supervise"
+	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/resources"
 )
 
 func newWorker(p process) *cobra.Command {
@@ -102,7 +102,7 @@ func (w *worker) openForKinds(stdout io.Writer) error {
 	if err := w.openNode(func(*slog.Logger) func(cluster.Guarded) { return w.reportPipe.NewChannel().Report }, 0); err != nil {
 		return err
 	}
-	resources.KeepFiles(w.envFile)
+	specs.KeepFiles(w.envFile)
 	if len(w.secretDir) == 0 {
 		w.log.Info("specs may read any file that this node can read, except its own credentials; restrict this with --secret-dir")
 	}

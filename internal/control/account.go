@@ -9,7 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/text"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
 )
 
 // accountFields are the members of a spec, of any built-in kind, that say which server is asked and on whose behalf.

@@ -23,6 +23,7 @@
 //	                                     sweep.go     deleting what removed custom resources have left
 //	                                     balance.go   pending moves, corrected for crash loops
 //	                                     limit.go     parsing --limit
+//	                                     states.go    the states of connections and polls
 //	                                     send.go      why a message was not sent on a websocket
 //	                                     etcd.go      a Client with its own connection
 //
@@ -62,7 +63,7 @@ type Config struct {
 	// ReadOwn returns a resource as this process's node sees it, or false unless that node holds it. It may be nil, and
 	// is called only during an alarm.
 	ReadOwn func(cluster.ResourceInfo) (cluster.ResourceInfo, bool)
-	// Publish is the Publish method of an *events.Publisher.
+	// Publish is the Publish method of an *eventlog.Publisher.
 	Publish func(context.Context, []events.Event) []events.Receipt
 	// TopicFull returns an error while a topic takes no more events.
 	TopicFull func(ctx context.Context, topic string) error

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/nearest"
+	"github.com/drm-cluster/drm/internal/base/nearest"
 )
 
 // UnknownNodeError is the error of an operation on a node that is not in the cluster.

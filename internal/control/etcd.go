@@ -11,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -56,7 +57,7 @@ func Dial(cfg lease.Config, o EtcdOptions) (*Etcd, error) {
 		startPolling()
 		return *e.lastAlarm.Load()
 	}
-	client := Config{Store: NewStore(store, lease.Boottime), Prefix: store.Prefix(), StoreError: e.alarm, Publish: events.NewPublisher(store).Publish}
+	client := Config{Store: NewStore(store, lease.Boottime), Prefix: store.Prefix(), StoreError: e.alarm, Publish: eventlog.NewPublisher(store).Publish}
 	if o.Kind != nil {
 		client.Kind = func(name string) Kind { return o.Kind(store, name) }
 	}
@@ -111,9 +112,9 @@ func (e *Etcd) SnapshotFor(ctx context.Context, key cluster.Key) (*cluster.Snaps
 	return s, err
 }
 
-// Events returns a part of a topic, as events.Look does.
-func (e *Etcd) Events(ctx context.Context, topic string, after *events.Position, limit int) (events.Excerpt, error) {
-	return events.Look(ctx, e.store, topic, after, limit)
+// Events returns a part of a topic, as eventlog.Look does.
+func (e *Etcd) Events(ctx context.Context, topic string, after *events.Position, limit int) (eventlog.Excerpt, error) {
+	return eventlog.Look(ctx, e.store, topic, after, limit)
 }
 
 // HasKind reports whether any resource is of the kind.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/nearest"
+	"github.com/drm-cluster/drm/internal/base/nearest"
 )
 
 // recentMoveWindow is how long after a move the filter word "moving" selects a resource.

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -62,7 +62,9 @@ func (c *Client) ServedKinds(ctx context.Context) (kinds []string, err error) {
 }
 
 // Topics returns the topics that have events, in order.
-func (c *Client) Topics(ctx context.Context) ([]string, error) { return c.listNames(ctx, events.Root) }
+func (c *Client) Topics(ctx context.Context) ([]string, error) {
+	return c.listNames(ctx, eventlog.Root)
+}
 
 // listNames returns the distinct path elements that follow the roots.
 func (c *Client) listNames(ctx context.Context, roots ...string) ([]string, error) {

@@ -31,7 +31,6 @@ const (
 const (
 	StateHeld      = "held"      // the holder has recorded nothing
 	StateStarting  = "starting"  // the holder has not started the run, or its process, yet
-	StateWaiting   = "waiting"   // a built-in kind waits for its turn
 	StateMalformed = "malformed" // the key can't be a resource
 
 	statePending     = "pending"

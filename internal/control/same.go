@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/scan"
 )
 
-// builtInKinds are the kinds of package kinds, which this package must not link.
+// builtInKinds are the kinds of package resources, which this package must not link.
 var builtInKinds = []string{"http_poll", "redis", "source", "trim", "webhook", "websocket"}
 
 // IsBuiltIn reports whether drm itself implements a kind.

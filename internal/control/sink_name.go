@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 // CheckSinkName returns a warning if the sink of a built-in kind alters the id that it puts into its topic or subject,
@@ -27,8 +27,8 @@ func CheckSinkName(key cluster.Key, spec []byte) error {
 	// The text between the expressions over a message is converted, and cut to the length of a topic, piece by piece.
 	topic := strings.NewReplacer("{kind}", key.Kind, "{id}", "\x00").Replace(s.Sink.Topic)
 	for piece := range strings.FieldsFuncSeq(topic, func(r rune) bool { return strings.ContainsRune("${}", r) }) {
-		if name := strings.ReplaceAll(piece, "\x00", key.ID); name != piece && events.TopicOf(name) != name {
-			return fmt.Errorf(problem, "topic", events.TopicOf(name), "an id of letters, digits and . _ - that keeps the topic within 128 bytes")
+		if name := strings.ReplaceAll(piece, "\x00", key.ID); name != piece && eventlog.TopicOf(name) != name {
+			return fmt.Errorf(problem, "topic", eventlog.TopicOf(name), "an id of letters, digits and . _ - that keeps the topic within 128 bytes")
 		}
 	}
 	return nil

@@ -255,7 +255,7 @@ func (e *InvalidSpecError) Error() string {
 	return "invalid spec: " + strings.Join(messages, "; ")
 }
 
-// specError is a *resources.SpecError, which this package can't import. Its JSON has the place of the mistake.
+// specError is a *specs.SpecError, which this package can't import. Its JSON has the place of the mistake.
 type specError interface {
 	error
 	Says() string

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/state"
 )
 
 // Store is the part of the store that a Client uses.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/retention"
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -21,7 +21,7 @@ const minSweepInterval, sweepTimePerKey = 15 * time.Second, 3 * time.Millisecond
 var sweptRoots = []string{stateRoot, AppliedRoot, cluster.StatusRoot, ReportRoot}
 
 // Sweeper deletes the keys of removed resources of custom kinds, in a cluster where the resource trim/topics doesn't.
-// Saved values without a prune mark go at once, and all other keys after retention.Grace. Each node with handlers has
+// Saved values without a prune mark go at once, and all other keys after eventlog.Grace. Each node with handlers has
 // one Sweeper.
 type Sweeper struct {
 	Client     *Client
@@ -60,9 +60,9 @@ func (s *Sweeper) chooseDelay(listed int) time.Duration {
 
 // sweep deletes the keys that are due, and returns how many keys it has listed.
 func (s *Sweeper) sweep(ctx context.Context) (listed int, err error) {
-	trim, err := s.Client.readPaths(ctx, cluster.ClaimPath(retention.TrimKey), cluster.ResourcePath(retention.TrimKey))
+	trim, err := s.Client.readPaths(ctx, cluster.ClaimPath(eventlog.TrimKey), cluster.ResourcePath(eventlog.TrimKey))
 	if err != nil {
-		return 0, fmt.Errorf("read %s: %w", retention.TrimKey, err)
+		return 0, fmt.Errorf("read %s: %w", eventlog.TrimKey, err)
 	}
 	if !trim[0].Deleted || isPaused(trim[1].Value) { // an operator pauses it to keep the state
 		s.waiting = nil
@@ -107,7 +107,7 @@ func (s *Sweeper) planDeletions(orphans map[cluster.Key][]cluster.Guard) (ops []
 		period, mark := s.waiting[key], cluster.Guard{Path: pruneMarkPath(key)}
 		for _, k := range keys {
 			if k.Rev > period.newestRev {
-				period = gracePeriod{k.Rev, now.Add(retention.Grace)}
+				period = gracePeriod{k.Rev, now.Add(eventlog.Grace)}
 			}
 			if k.Path == mark.Path {
 				mark = k

@@ -10,20 +10,20 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/certs"
-	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/rates"
-	"github.com/drm-cluster/drm/internal/node/metrics"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/node/server"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/metrics/rates"
 )
 
 // Env has the parts of a node that an Extension may use.
 type Env struct {
 	Node, Version string
-	Etcd          *lease.Store // nil in memory
-	Topics        *events.Log  // nil in memory
+	Etcd          *lease.Store  // nil in memory
+	Topics        *eventlog.Log // nil in memory
 	Book          *state.Book
 	Metrics       *metrics.Metrics
 	Log           *slog.Logger
@@ -141,7 +141,7 @@ func (n *Node) topicFull(ctx context.Context, topic string) error {
 func (n *Node) publishEvents(ctx context.Context, all []events.Event) []events.Receipt {
 	n.ensureTrim()
 	if n.extension.TopicFull == nil { // topicFull has checked nothing
-		ctx = inventory.WithAdmission(ctx, false)
+		ctx = eventlog.WithAdmission(ctx, false)
 	}
 	return n.publisher.Publish(ctx, all)
 }

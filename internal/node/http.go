@@ -10,6 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/node/server"
 )
 
@@ -84,11 +85,11 @@ func (n *Node) serverOptions() server.Options {
 }
 
 // readTopic is server.Options.ReadTopic.
-func (n *Node) readTopic(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error) {
+func (n *Node) readTopic(ctx context.Context, topic string, after *events.Position, most int) (eventlog.Excerpt, error) {
 	if n.etcd == nil {
-		return events.Excerpt{}, errors.New("reading a topic needs etcd; in drmtest, use Cluster.Events")
+		return eventlog.Excerpt{}, errors.New("reading a topic needs etcd; in drmtest, use Cluster.Events")
 	}
-	return events.Look(ctx, n.etcd, topic, after, most)
+	return eventlog.Look(ctx, n.etcd, topic, after, most)
 }
 
 // probeStore returns an error unless the node is open and a linearizable read, which needs a quorum, succeeds in time.

@@ -33,20 +33,20 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/build"
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/control/history"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/node/logs"
-	"github.com/drm-cluster/drm/internal/node/metrics"
 	"github.com/drm-cluster/drm/internal/node/page"
 	"github.com/drm-cluster/drm/internal/node/schedule"
 	"github.com/drm-cluster/drm/internal/node/server"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // Node is one member of a cluster. All methods may be called concurrently, except Handle and Extend, which come before
@@ -66,9 +66,9 @@ type Node struct {
 
 	store     control.Backend
 	clock     func() cluster.Instant
-	etcd      *lease.Store // nil in memory
-	topics    *events.Log  // nil in memory
-	publisher *events.Publisher
+	etcd      *lease.Store  // nil in memory
+	topics    *eventlog.Log // nil in memory
+	publisher *eventlog.Publisher
 	book      *state.Book
 	control   *control.Client
 	api       *control.Client // for HTTP requests, which don't wait for etcd
@@ -161,10 +161,10 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	n.book = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Restart: n.restartResource, Log: n.log})
 	operations := control.Config{Store: control.NewStore(n.store, n.clock), Kind: n.controlKind, Publish: n.publishEvents, TopicFull: n.topicFull}
 	if n.etcd != nil {
-		n.topics, n.publisher = events.Open(n.etcd, events.Options{Log: n.log, Memory: footprint.EventCacheSize()}), events.NewPublisher(n.etcd)
+		n.topics, n.publisher = eventlog.Open(n.etcd, eventlog.Options{Log: n.log, Memory: footprint.EventCacheSize()}), eventlog.NewPublisher(n.etcd)
 		operations.Prefix, operations.StoreError, operations.ReadOwn = n.etcd.Prefix(), n.etcd.Trouble, n.readOwnResource
 	} else {
-		n.publisher = events.NewMemoryPublisher(n.store)
+		n.publisher = eventlog.NewMemoryPublisher(n.store)
 	}
 	n.api, n.reporter = control.New(operations), control.NewReporter(operations.Store)
 	n.control = n.api.WithCheck(n.AwaitEtcd).WithConfig(n.configureLibraryClient)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/node/metrics"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // DeferStart makes each run of a registered kind count as starting, and its gap continue, until the run first reports a

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // A poll can't be sure that it could read a message again. Some servers, such as Telegram's, forget what a cursor has

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // queue is a server of numbered items, and a receiver that rejects those in bad, or all while it is broken.
@@ -98,7 +98,7 @@ func (q *queue) playScript(t *testing.T, fields, script string) (accepted string
 		q.mu.Unlock()
 	}
 	h.close()
-	return strings.Join(q.accepted, " "), rig.dropped[resources.DropStopped]
+	return strings.Join(q.accepted, " "), rig.dropped[metrics.DropStopped]
 }
 
 func TestRejectedMessagesOfPolls(t *testing.T) {

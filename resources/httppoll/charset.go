@@ -13,7 +13,7 @@ import (
 	"golang.org/x/text/encoding/ianaindex"
 
 	"github.com/drm-cluster/drm/internal/base/text"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/specs"
 )
 
 const byteOrderMark = "\ufeff"
@@ -22,7 +22,7 @@ const byteOrderMark = "\ufeff"
 type charsetField string
 
 func (c charsetField) check() error {
-	return resources.WrongIf(c != "" && findEncoding(string(c)) == nil, "charset",
+	return specs.WrongIf(c != "" && findEncoding(string(c)) == nil, "charset",
 		fmt.Sprintf(`is %.50q, which is unknown; write a name such as "windows-1250", "shift_jis" or "utf-8"`, c))
 }
 

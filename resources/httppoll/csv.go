@@ -12,8 +12,9 @@ import (
 	"sync"
 	"unicode/utf8"
 
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 // csvSpec is the field "csv". Each of its fields replaces a guess.
@@ -32,9 +33,9 @@ func (c *csvSpec) check(format string) error {
 	isUsable := !strings.ContainsRune("\x00\"\r\n\ufffd", delimiter) && (c.Delimiter[size:] == "" || c.Delimiter[size:] == " " && delimiter > ' ')
 	isSet := c.Delimiter != "" || c.SkipRows != detectHeader || len(c.Columns) > 0
 	return errors.Join(
-		resources.WrongIf(isSet && format != formatCSV, "csv", `is given, but format is not "csv"`),
-		resources.WrongIf(c.Delimiter != "" && !isUsable, "csv.delimiter", `must be one character other than a quote or a line break, such as ";" or "\t"`),
-		resources.WrongIf(!slices.Equal(nameColumns(c.Columns), c.Columns), "csv.columns", "must have different names, none of them empty or with spaces around it"),
+		specs.WrongIf(isSet && format != formatCSV, "csv", `is given, but format is not "csv"`),
+		specs.WrongIf(c.Delimiter != "" && !isUsable, "csv.delimiter", `must be one character other than a quote or a line break, such as ";" or "\t"`),
+		specs.WrongIf(!slices.Equal(nameColumns(c.Columns), c.Columns), "csv.columns", "must have different names, none of them empty or with spaces around it"),
 	)
 }
 
@@ -65,7 +66,7 @@ func (s *spec) readTable(body []byte, contentType string, g *guesses) (*table, e
 
 // limitTableSize returns the largest size of a table as JSON, in which each row repeats the names of the columns.
 func (s *spec) limitTableSize() int64 {
-	maxBody := int64(max(s.MaxBody, pull.Defaults().MaxBody))
+	maxBody := int64(max(s.MaxBody, polling.Defaults().MaxBody))
 	switch {
 	case s.Emit == emitItems: // only time is spent
 		return 64 * maxBody
@@ -130,7 +131,7 @@ func rejectOtherFormats(doc []byte, isText bool) error {
 		return errors.New("the body has a NUL, so it seems to be binary, such as a workbook or an archive; if it is text, set charset")
 	case markupStart.Match(doc):
 		return fmt.Errorf("the body is HTML or XML, such as an error or login page, not a table%s", quoteBody(doc))
-	case len(doc) > 0 && (doc[0] == '{' || doc[0] == '[') && (resources.IsJSON(doc) || resources.IsJSON(firstLine)):
+	case len(doc) > 0 && (doc[0] == '{' || doc[0] == '[') && (scan.Valid(doc) || scan.Valid(firstLine)):
 		return fmt.Errorf("the body is JSON, not a table%s", quoteBody(doc))
 	}
 	return nil

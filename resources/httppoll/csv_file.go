@@ -10,7 +10,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/drm-cluster/drm/internal/base/lazy"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
 )
 
 // adviceUnparsed is the remedy for a file that no field of csv makes readable.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/drm-cluster/drm/internal/base/lazy"
 	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
 )
 
 // table holds the rows below a header, each as a lazy.Value. A row is an object with the members in the order of the

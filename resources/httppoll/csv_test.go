@@ -11,8 +11,8 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/drm-cluster/drm/internal/base/lazy"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
 )
 
 const twoRows = `[{"n":"é","id":"01"},{"n":"b","id":"2"}]`
@@ -84,7 +84,7 @@ func convertCSV(body []byte, contentType, fields string) ([]byte, error) {
 		return nil, err
 	}
 	encoded := table.encodeRows()
-	if parsed := lazy.OpenAll(table.rows); !reflect.DeepEqual(parsed, resources.ParseData(encoded)) {
+	if parsed := lazy.OpenAll(table.rows); !reflect.DeepEqual(parsed, expr.ParseData(encoded)) {
 		panic(fmt.Sprintf("expressions see %v; want %s, which the sink gets", parsed, encoded))
 	}
 	return encoded, nil

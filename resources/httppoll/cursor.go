@@ -4,9 +4,10 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // maxCursor is the longest cursor, in bytes.
@@ -46,9 +47,9 @@ func (s *spec) extractCursor(p *page) (string, error) {
 }
 
 // checkCursor applies cursor.invalid_when to the result of a request, or to the named event of a stream. If the
-// response matches, it returns a *pull.Trouble that wraps errCursorInvalid. Otherwise it returns err.
-func (s *spec) checkCursor(a *pull.Answer, event string, err error) error {
-	failure, failed := errors.AsType[*pull.Trouble](err)
+// response matches, it returns a *polling.Trouble that wraps errCursorInvalid. Otherwise it returns err.
+func (s *spec) checkCursor(a *polling.Answer, event string, err error) error {
+	failure, failed := errors.AsType[*polling.Trouble](err)
 	if failed {
 		a = failure.Answer
 	}
@@ -60,7 +61,7 @@ func (s *spec) checkCursor(a *pull.Answer, event string, err error) error {
 	if s.Cursor.InvalidWhen.Uses("data") {
 		var malformed error
 		values.Data, malformed = s.parseBody(p)
-		if malformed != nil || failed && resources.IsJSON(p.body) {
+		if malformed != nil || failed && scan.Valid(p.body) {
 			values.Data = s.parseAnyBody(p.body) // error responses may be JSON in any format
 		}
 	}
@@ -77,8 +78,8 @@ func (s *spec) checkCursor(a *pull.Answer, event string, err error) error {
 // resetCursor reports a gap, and resets the cursor and the last event id. That is stored once the sink has the gap. The
 // gap has no start, because the cursor may have been any way behind.
 func (r *round) resetCursor(reason error) error {
-	r.out.feed.EndGap(resources.Gap{Reason: reason.Error()})
-	r.record.Cursor, r.record.EventID, r.record.Validators = r.spec.Cursor.Initial, "", pull.Validators{}
+	r.out.feed.EndGap(sink.Gap{Reason: reason.Error()})
+	r.record.Cursor, r.record.EventID, r.record.Validators = r.spec.Cursor.Initial, "", polling.Validators{}
 	r.record.progress = progress{}
 	r.out.store.backlog.passCursor(r.record.Cursor)
 	return r.out.deliverAndRecord(*r.record)

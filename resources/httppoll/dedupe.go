@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
 )
 
 const (

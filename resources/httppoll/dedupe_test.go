@@ -11,10 +11,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/long"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/state"
 )
 
 // Over thousands of polls of changing lists, with holders that stop at any time: items of the previous list are always
@@ -138,7 +137,7 @@ func TestListLongerThanDedupeMax(t *testing.T) {
 		if got := len(rig.pollData(h)); got != step.want {
 			t.Errorf("poll %d delivered %d items; want %d", i, got, step.want)
 		}
-		rig.expectState("a", pull.StateReady, "")
+		rig.expectState("a", control.StateReady, "")
 		records, err := state.Load(t.Context(), rig.store, rig.keys[h])
 		size, before := 0, lastWrite
 		for _, r := range records {
@@ -196,11 +195,11 @@ func TestTooManyItems(t *testing.T) {
 		if got := len(rig.pollData(h)); got != want {
 			t.Errorf("poll %d delivered %d items; want %d", i, got, want)
 		}
-		rig.expectState("a", pull.StatePartial, "more than 250000 items")
+		rig.expectState("a", control.StatePartial, "more than 250000 items")
 	}
 	s.setHandler(respondWith(encodeNumbers(0, 1_000_000)))
 	rig.pollData(h)
-	rig.expectState("a", resources.StateBackingOff, "raise max_body")
+	rig.expectState("a", control.StateBackingOff, "raise max_body")
 }
 
 // A corrupt segment is reported, not treated as delivered items.

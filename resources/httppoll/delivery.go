@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/footprint"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 const (
@@ -79,7 +79,7 @@ func (d *delivery) resolveIDs(p *page) []string {
 func (d *delivery) queueItems(p *page, ids []string) error {
 	for i, item := range p.Items {
 		if d.listed >= maxListed && d.watermark == nil && d.spec.Cursor.Extract.Empty() {
-			d.partial, d.record.Validators = errTooManyItems, pull.Validators{} // a 304 would end the report
+			d.partial, d.record.Validators = errTooManyItems, polling.Validators{} // a 304 would end the report
 			return nil
 		}
 		d.queueItem(p, item, ids[i])
@@ -155,7 +155,7 @@ func (d *delivery) dropMessage(i pipeline.Item, key uint64, cause error) {
 		}
 	}
 	d.unflushed++
-	d.feed.Drop(resources.DropExpression, cause, i.Since)
+	d.feed.Drop(metrics.DropExpression, cause, i.Since)
 	if d.watermark == nil { // a stop may discard the gap
 		d.store.backlog.add(queuedItem{key, d.feed.Position()}, false)
 	}
@@ -229,7 +229,7 @@ func (d *delivery) isKnown(key string) bool {
 // after a crash everything since the cursor is requested again.
 func (d *delivery) flush() error {
 	rec := d.store.record
-	rec.responseState, rec.Changes, rec.Validators = d.record.responseState, d.record.Changes, pull.Validators{}
+	rec.responseState, rec.Changes, rec.Validators = d.record.responseState, d.record.Changes, polling.Validators{}
 	rec.progress = d.record.progress
 	return d.deliverAndRecord(rec)
 }

@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"unicode/utf8"
 
-	"github.com/drm-cluster/drm/internal/base/lazy"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
 )
 
 // The values of the "format" field.
@@ -35,14 +36,14 @@ func (s *spec) parseBody(p *page) (data any, err error) {
 		}
 	}
 	if data, err = s.parseJSON(raw); err == nil {
-		p.original = &resources.Original{Raw: raw, Value: data}
+		p.original = &expr.Original{Raw: raw, Value: data}
 	}
 	return data, err
 }
 
 func (s *spec) parseJSON(raw []byte) (any, error) {
 	if len(raw) < lazy.MinSize {
-		return resources.ParseExact(raw)
+		return expr.ParseExact(raw)
 	}
 	return lazy.ParseJSON(raw, int(s.MaxBody))
 }
@@ -67,10 +68,10 @@ func (s *spec) parseAnyBody(body []byte) any {
 	return string(body)
 }
 
-// quoteBody is resources.Said for a body of any size. A large one is no message, and is not worth parsing.
+// quoteBody is httpx.Said for a body of any size. A large one is no message, and is not worth parsing.
 func quoteBody(body []byte) string {
 	if len(body) >= lazy.MinSize {
 		return ""
 	}
-	return resources.Said(body)
+	return httpx.Said(body)
 }

@@ -12,11 +12,11 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/internal/base/footprint"
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/wait"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 // largeBody is a format with a list of rows, in each of which # stands for the row's number.
@@ -76,7 +76,7 @@ func TestLargeBodyStaysUnparsed(t *testing.T) {
 		}
 		body := []byte(b.build(2 * largeRows))
 		before := measureHeap()
-		p, err := s.parsePage(&pull.Answer{Body: body}, [sha256.Size]byte{}, new(paging.Pager))
+		p, err := s.parsePage(&polling.Answer{Body: body}, [sha256.Size]byte{}, new(paging.Pager))
 		if err != nil || len(p.Items) != 2*largeRows {
 			t.Fatalf("%s: got %d items, %v; want %d", format, len(p.Items), err, 2*largeRows)
 		}
@@ -106,8 +106,8 @@ func TestLargeBodyWaitsForMemory(t *testing.T) {
 		})
 		done := make(chan []string, 1)
 		go func() { done <- rig.pollData(h) }()
-		wait.Until(t, "the poll to wait or end", func() bool { return rig.state(id).State == resources.StateWaiting || len(done) > 0 })
-		rig.expectState(id, resources.StateWaiting, "")
+		wait.Until(t, "the poll to wait or end", func() bool { return rig.state(id).State == control.StateWaiting || len(done) > 0 })
+		rig.expectState(id, control.StateWaiting, "")
 		s.CloseClientConnections()
 		other.Release()
 		if got = append(got, <-done...); !slices.Equal(got, []string{"1", "2"}) {
@@ -131,7 +131,7 @@ func TestProbeNeedsNoTurn(t *testing.T) {
 	acquire()
 	var poll sync.WaitGroup
 	poll.Go(func() { _ = pollOnce(h) })
-	wait.Until(t, "the stream", func() bool { return rig.state("a").State == resources.StateConnected })
+	wait.Until(t, "the stream", func() bool { return rig.state("a").State == control.StateConnected })
 	other.Release()
 	acquire()
 	other.Release()

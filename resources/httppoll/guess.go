@@ -3,7 +3,7 @@ package httppoll
 import (
 	"fmt"
 
-	"github.com/drm-cluster/drm/internal/feed/sample"
+	"github.com/drm-cluster/drm/resources/internal/sample"
 )
 
 // guesses lists what reading a response has decided without being told, for drm validate --sample.

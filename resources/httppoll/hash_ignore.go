@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // jsonPath selects members of a JSON value. It is written as names separated by dots, where * matches every member or

@@ -29,8 +29,9 @@
 //   - A streaming response is kept open and reconnected. Its position advances only when the sink has the events, and
 //     the sink gets a gap event if the server cannot be expected to resume (stream.go).
 //
-// Package paging builds the requests, package pull schedules and sends them, and package pipeline shapes and delivers
-// the messages. An item takes this path, on which a connection (stream.go) has the place of the round for a stream:
+// Package paging builds the requests, package polling schedules and sends them, and package pipeline shapes and
+// delivers the messages. An item takes this path, on which a connection (stream.go) has the place of the round for a
+// stream:
 //
 //	round (poll.go) ─▶ pass (pagination.go) ─▶ page (page.go) ─▶ delivery (delivery.go) ─▶ store (store.go)
 package httppoll
@@ -48,13 +49,15 @@ import (
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/internal/feed/stream"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/sink"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/sink"
+	"github.com/drm-cluster/drm/resources/internal/stream"
 )
 
 // Kind is the name of this kind in resource keys.
@@ -62,10 +65,10 @@ const Kind = "http_poll"
 
 // Options holds the dependencies that a node's http_poll resources share. Pulls, Sinks and Book are required.
 type Options struct {
-	Pulls *pull.Set
+	Pulls *polling.Set
 	Sinks *sink.Set
 	Book  *state.Book
-	Meter resources.Meter
+	Meter metrics.Meter
 	Log   *slog.Logger // nil disables logging
 
 	Notices *notice.Notifier // nil: notify has no effect
@@ -73,7 +76,7 @@ type Options struct {
 
 // Runner runs http_poll resources. It implements cluster.Runner.
 type Runner struct {
-	pulls *pull.Set
+	pulls *polling.Set
 	kind  pipeline.Kind
 }
 
@@ -91,7 +94,7 @@ func (r *Runner) Check(raw json.RawMessage) error {
 
 // Opens implements cluster.Opener. A polling resource counts as open immediately, and a stream once it is connected.
 func (r *Runner) Opens(state string) bool {
-	return state != resources.StateConnecting && state != resources.StateWaiting
+	return state != control.StateConnecting && state != control.StateWaiting
 }
 
 // Run implements cluster.Runner. It polls until ctx ends. It returns a permanent error for an invalid spec, and an
@@ -102,7 +105,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 		return err
 	}
 	var p *poller
-	resources.Apart(func() { p, err = r.newPoller(ctx, c) })
+	footprint.Apart(func() { p, err = r.newPoller(ctx, c) })
 	if err != nil {
 		return err
 	}
@@ -115,7 +118,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 type poller struct {
 	ctx      context.Context // no new work starts after it ends
 	spec     *spec
-	loop     *pull.Loop
+	loop     *polling.Loop
 	stream   *stream.Stream
 	feed     *pipeline.Feed
 	store    *store
@@ -150,7 +153,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 		Address:      slog.String("url", s.Secrets.RedactURL(s.URL)),
 		IsReplaySure: func() bool { return s.isStream() || !s.Cursor.Extract.Empty() },
 	})
-	p.store.feed, p.stream, p.nameWarning = p.feed, p.newStream(c), stream.CheckEventNames(c.Spec)
+	p.store.feed, p.stream, p.nameWarning = p.feed, p.newStream(c), CheckEventNames(c.Spec)
 	c.Report, c.Held = p.feed.Show, p.feed.DeliveryContext()
 	p.loop = r.pulls.StreamLoop(ctx, &s.Spec, c, p.store.record.Last, p.stream)
 	p.loop.UseTokens(p.feed.Tokens)
@@ -165,7 +168,7 @@ func nameSink(s *spec, raw []byte) (sink, host string) {
 	sum := sha256.Sum256(fields["sink"])
 	fields, _ = scan.Members(fields["sink"])
 	address, _ := scan.Text(fields["url"])
-	return string(sum[:8]), s.Sink.Type() + " " + resources.HostOf(address)
+	return string(sum[:8]), s.Sink.Type() + " " + httpx.HostOf(address)
 }
 
 // close closes the feed's buffer, and stores what the sink has accepted since the last poll.
@@ -183,9 +186,9 @@ func (p *poller) close() {
 	}
 }
 
-// poll performs one poll. It is the callback for pull.Loop.Run.
-func (p *poller) poll(began time.Time) (pull.Outcome, error) {
+// poll performs one poll. It is the callback for polling.Loop.Run.
+func (p *poller) poll(began time.Time) (polling.Outcome, error) {
 	r := p.newRound(began)
 	err := r.run()
-	return pull.Outcome{Err: r.out.partial, Asked: r.requestedDelay}, err
+	return polling.Outcome{Err: r.out.partial, Asked: r.requestedDelay}, err
 }

@@ -12,11 +12,15 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 // State passes to the next holder: a 304 stays a 304, and delivered items are not repeated. A spec with a different
@@ -148,7 +152,7 @@ func TestSinkDown(t *testing.T) {
 	var back atomic.Bool
 	receiver := serve(t, func(w http.ResponseWriter, _ *http.Request) {
 		// for five intervals, and until the state is reported
-		if !back.Load() && (time.Since(asked()) < 500*time.Millisecond || rig.state("a").State != resources.StateSinkBlocked) {
+		if !back.Load() && (time.Since(asked()) < 500*time.Millisecond || rig.state("a").State != control.StateSinkBlocked) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return
 		}
@@ -160,7 +164,7 @@ func TestSinkDown(t *testing.T) {
 	claim := rig.claim("a", source.spec(t, fmt.Sprintf(
 		`, "interval": "100ms", "emit": "items", "sink": {"type": "http", "url": %q, "retry": {"initial": "10ms", "max": "20ms"}}`, receiver.URL)))
 	go func() { ended <- rig.Run(ctx, claim) }()
-	for _, want := range []string{"/l " + resources.StateSinkBlocked, "/l " + pull.StateReady} {
+	for _, want := range []string{"/l " + control.StateSinkBlocked, "/l " + control.StateReady} {
 		if got := <-took; got != want {
 			t.Errorf("asked for, and in state: %s; want %s", got, want)
 		}
@@ -181,7 +185,7 @@ func TestRun(t *testing.T) {
 		defer under.Add(-1)
 		switch polls.Add(1) {
 		case 2: // takes longer than an interval
-			_ = resources.Wait(r.Context(), 250*time.Millisecond)
+			_ = fence.Wait(r.Context(), 250*time.Millisecond)
 		case 10:
 			close(hang)
 			<-r.Context().Done()
@@ -190,7 +194,7 @@ func TestRun(t *testing.T) {
 		fmt.Fprint(w, `["same"]`)
 	})
 	claim := rig.claim("a", s.spec(t, `, "interval": "100ms", "splay": false, "emit": "items", "host_limit": {"concurrency": 9}`))
-	claim.Past = &cluster.Condition{State: resources.StateBackingOff, Err: errors.New("before"), Attempts: 2, NextTry: time.Now().Add(300 * time.Millisecond)}
+	claim.Past = &cluster.Condition{State: control.StateBackingOff, Err: errors.New("before"), Attempts: 2, NextTry: time.Now().Add(300 * time.Millisecond)}
 	ctx, cancel := context.WithCancelCause(t.Context())
 	ended := make(chan error, 1)
 	began := time.Now()
@@ -204,7 +208,7 @@ func TestRun(t *testing.T) {
 	if err := <-ended; !errors.Is(err, over) {
 		t.Error(err)
 	}
-	if c := rig.state("a"); c.State != pull.StateReady && c.State != pull.StateBehind { // as on a busy machine
+	if c := rig.state("a"); c.State != control.StateReady && c.State != control.StateBehind { // as on a busy machine
 		t.Errorf("it is %s (%v)", c.State, c.Err)
 	}
 	if got := rig.takeOutput(); len(got) != 1 {
@@ -228,8 +232,8 @@ func TestRun(t *testing.T) {
 // host_limit.rate applies to the whole cluster: a node that sees two nodes uses half of it.
 func TestHostRate(t *testing.T) {
 	rig := newRig(t)
-	rig.pulls = pull.NewSet(pull.Options{
-		Clients: post.NewClients(&resources.Guard{AllowLoopback: true}), Budgets: resources.NewBudgets(func() int { return 2 }, resources.Meter{}),
+	rig.pulls = polling.NewSet(polling.Options{
+		Clients: httpclient.NewClients(&egress.Guard{AllowLoopback: true}), Budgets: pacing.NewBudgets(func() int { return 2 }, metrics.Meter{}),
 	})
 	s := serve(t, respondWith("same"))
 	h := rig.startPoller("a", s.spec(t, `, "host_limit": {"rate": "20/s"}`))
@@ -251,7 +255,7 @@ func TestHostLimit(t *testing.T) {
 	done := make(chan struct{})
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		most.Store(max(most.Load(), under.Add(1)))
-		_ = resources.Wait(r.Context(), 5*time.Millisecond) // simulates a slow server
+		_ = fence.Wait(r.Context(), 5*time.Millisecond) // simulates a slow server
 		fmt.Fprint(w, "same")
 		under.Add(-1)
 		if polls.Add(1) == 100 {

@@ -6,9 +6,9 @@ import (
 	"encoding/hex"
 	"slices"
 
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 // hashKey returns the 64-bit hash under which an id is remembered.
@@ -105,7 +105,7 @@ type hashedBody struct {
 
 // isRepeat reports whether a response can have no effect, because its bytes are known to have the recorded content. That
 // is never so if the spec uses a page for more than its changes, because those expressions also see status and headers.
-func (r *round) isRepeat(a *pull.Answer, sum [sha256.Size]byte) bool {
+func (r *round) isRepeat(a *polling.Answer, sum [sha256.Size]byte) bool {
 	s := r.spec
 	if s.Emit != emitChanged || s.Pagination.Type != paging.None || !s.Items.Empty() || !s.Cursor.Extract.Empty() || !s.Error.Empty() {
 		return false

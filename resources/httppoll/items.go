@@ -3,10 +3,10 @@ package httppoll
 import (
 	"fmt"
 
-	"github.com/drm-cluster/drm/internal/base/lazy"
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // listItems returns the items of a page. A response without the member that items names fails the poll, which can be
@@ -26,7 +26,7 @@ func (s *spec) listItems(p *page) ([]any, error) {
 	if err != nil {
 		return nil, err
 	}
-	items, isList := resources.List(found)
+	items, isList := expr.List(found)
 	switch {
 	case isList:
 		p.lacksList = isNull

@@ -5,9 +5,10 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // leftoversName is the name of the leftovers in the state store. Its value has 8 big-endian bytes for each key.
@@ -63,7 +64,7 @@ func (l *leftovers) reportGapBefore(key uint64, feed *pipeline.Feed) {
 
 func (l *leftovers) reportGap(feed *pipeline.Feed) {
 	if len(l.missing) > 0 && l.gapAt == 0 {
-		feed.EndGap(resources.Gap{Reason: errNotListedAgain.Error()})
+		feed.EndGap(sink.Gap{Reason: errNotListedAgain.Error()})
 		l.gapAt = feed.Position()
 	}
 }
@@ -71,7 +72,7 @@ func (l *leftovers) reportGap(feed *pipeline.Feed) {
 // reportLost accounts for the messages that are still missing when no later poll can list them.
 func (l *leftovers) reportLost(feed *pipeline.Feed) {
 	if len(l.missing) > 0 && !l.counted {
-		feed.CountLoss(resources.DropStopped, len(l.missing), errNotListedAgain)
+		feed.CountLoss(metrics.DropStopped, len(l.missing), errNotListedAgain)
 		l.reportGap(feed)
 	}
 	l.counted = true

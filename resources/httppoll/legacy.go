@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/net/html/charset"
 
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // Earlier releases read some bodies differently, and so stored other ids and hashes for them. To deliver nothing again,

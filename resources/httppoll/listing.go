@@ -3,8 +3,8 @@ package httppoll
 import (
 	"fmt"
 
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // minListing is the length below which a list may well be replaced whole between two polls, and miss nothing.
@@ -67,7 +67,7 @@ func (r *round) compareListing(ids []string) {
 // began.
 func (r *round) reportMovedList() {
 	if previous, now := r.record.Listing, r.out.seen; previous.Overlaps && !now.Overlaps && now.Count >= max(previous.Count, minListing) {
-		r.out.feed.EndGap(resources.Gap{From: r.since, Reason: fmt.Sprintf(
+		r.out.feed.EndGap(sink.Gap{From: r.since, Reason: fmt.Sprintf(
 			"all %d listed items are new, so earlier ones may never have been listed; poll more often, or read more pages", now.Count)})
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/wait"
-	"github.com/drm-cluster/drm/state"
 )
 
 // A list of the newest items that has moved past the last poll's has a gap. Lists that never overlap, short ones, and

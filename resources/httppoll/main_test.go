@@ -18,10 +18,13 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 func TestMain(m *testing.M) {
@@ -40,7 +43,7 @@ type rig struct {
 	store *lease.Store
 	keys  map[*poller]cluster.Key
 
-	budgets *resources.Budgets
+	budgets *pacing.Budgets
 
 	mu      sync.Mutex
 	out     bytes.Buffer
@@ -52,16 +55,16 @@ func newRig(t testing.TB) *rig {
 	t.Helper()
 	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints(), RequestTimeout: testTimeout})
 	r := &rig{t: t, store: store, keys: map[*poller]cluster.Key{}, dropped: map[string]int{}, shown: map[string]cluster.Condition{}}
-	meter := resources.Meter{Dropped: func(_, reason string, n int) {
+	meter := metrics.Meter{Dropped: func(_, reason string, n int) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.dropped[reason] += n
 	}}
-	clients := post.NewClients(&resources.Guard{AllowLoopback: true})
+	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
 	t.Cleanup(clients.Close)
-	r.budgets = resources.NewBudgets(func() int { return 1 }, meter)
+	r.budgets = pacing.NewBudgets(func() int { return 1 }, meter)
 	r.Runner = New(Options{
-		Pulls: pull.NewSet(pull.Options{Clients: clients, Budgets: r.budgets, Agent: "drm/test"}), Book: book, Meter: meter,
+		Pulls: polling.NewSet(polling.Options{Clients: clients, Budgets: r.budgets, Agent: "drm/test"}), Book: book, Meter: meter,
 		Sinks: sink.NewSet(sink.Options{Stdout: r, Clients: clients, Meter: meter}),
 	})
 	return r
@@ -142,7 +145,7 @@ func pollOnce(h *poller) error { return h.loop.Poll(h.poll) }
 
 // endCooldown ends the wait after a 429.
 func (r *rig) endCooldown(h *poller) {
-	r.budgets.Cooldowns.End(resources.HostOf(h.spec.URL), h.feed.Tokens.Secrets.HashCredentials())
+	r.budgets.Cooldowns.End(httpx.HostOf(h.spec.URL), h.feed.Tokens.Secrets.HashCredentials())
 }
 
 // expectState checks the state of a resource and that its error contains wantText.

@@ -9,11 +9,12 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/drm-cluster/drm/internal/base/lazy"
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 // pageEnv is the environment of expressions about a page.
@@ -66,9 +67,9 @@ type page struct {
 	blank bool              // the body is empty or null, which some servers use for "nothing new"
 	sum   [sha256.Size]byte // hash of the raw body
 
-	source   *pull.Answer
-	original *resources.Original // nil if the body is not JSON
-	table    *table              // nil if the body is not CSV
+	source   *polling.Answer
+	original *expr.Original // nil if the body is not JSON
+	table    *table         // nil if the body is not CSV
 	guesses  guesses
 	fallback any      // an alternative interpretation of Data; see listXML
 	ids      []string // of Items; nil unless emit is "items"
@@ -78,7 +79,7 @@ type page struct {
 }
 
 // newPage returns the page of a response, not yet parsed.
-func (s *spec) newPage(a *pull.Answer) *page {
+func (s *spec) newPage(a *polling.Answer) *page {
 	p := &page{source: a, body: decodeText(a.Body, "")}
 	if s.Format == formatJSON || s.Format == formatLines { // the others have rules of their own
 		p.body = s.Charset.decodeJSON(a.Body, a.Header.Get("Content-Type"), &p.guesses)
@@ -91,7 +92,7 @@ func (s *spec) newPage(a *pull.Answer) *page {
 
 // parsePage parses the response for the current page of w, whose body has the hash sum. It fails if the body is
 // malformed, or reports an error.
-func (s *spec) parsePage(a *pull.Answer, sum [sha256.Size]byte, w *paging.Pager) (*page, error) {
+func (s *spec) parsePage(a *polling.Answer, sum [sha256.Size]byte, w *paging.Pager) (*page, error) {
 	p := s.newPage(a)
 	p.sum, p.Page, p.Cursor = sum, w.Number, w.Cursor
 	p.Time, p.PollTime = w.StartedAt(), w.StartedAt()
@@ -122,7 +123,7 @@ func (s *spec) parsePage(a *pull.Answer, sum [sha256.Size]byte, w *paging.Pager)
 }
 
 // evaluate evaluates x on the page. If that fails, it tries again with p.fallback as data.
-func (p *page) evaluate(x resources.Expression[pageEnv, any]) (any, error) {
+func (p *page) evaluate(x expr.Expression[pageEnv, any]) (any, error) {
 	value, err := x.Eval(p.pageEnv)
 	if err != nil && p.fallback != nil {
 		other := p.pageEnv
@@ -153,7 +154,7 @@ func (s *spec) evaluateError(p *page) error {
 		return nil // most responses lack the member that would hold an error
 	}
 	if text, ok := pipeline.FormatScalar(result); ok {
-		return fmt.Errorf("the response reports an error: %s", resources.Words([]byte(text)))
+		return fmt.Errorf("the response reports an error: %s", httpx.Words([]byte(text)))
 	}
 	return fmt.Errorf("the response reports an error%s", quoteBody(p.body))
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 // Bodies are parsed in the spec's format.
@@ -96,7 +96,7 @@ func TestOnlyTheContentChanges(t *testing.T) {
 			t.Errorf("%s brought %q; a change: %t", c.body, got, c.changed)
 		}
 		if strings.Contains(c.body, "error") {
-			rig.expectState("a", resources.StateBackingOff, "too busy")
+			rig.expectState("a", control.StateBackingOff, "too busy")
 		}
 	}
 }

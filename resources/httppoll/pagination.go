@@ -8,9 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/internal/feed/stream"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/stream"
 )
 
 // progress describes an unfinished pass: one walk from the first page to the last, which may take several polls. The
@@ -68,10 +69,10 @@ func (r *round) readPages() error {
 		if p != nil && last == nil && from != nil && from.fingerprint != "" {
 			err = r.checkShift(from, p)
 		}
-		if failure, ok := errors.AsType[*pull.Trouble](err); ok {
+		if failure, ok := errors.AsType[*polling.Trouble](err); ok {
 			count := w.Number - first
 			r.interruptPass(failure, from, deferred, r.chooseBookmark(from, last, w, count))
-			r.poller.onePageAtATime = r.poller.onePageAtATime || count == 1 && failure.State == pull.StateThrottled
+			r.poller.onePageAtATime = r.poller.onePageAtATime || count == 1 && failure.State == control.StateThrottled
 		}
 		if err != nil || p == nil {
 			return err
@@ -115,13 +116,13 @@ func (r *round) fetchPage(w *paging.Pager) (*page, error) {
 }
 
 // request requests the current page of w. If the response is a stream, it delivers the events until the stream ends.
-func (r *round) request(w *paging.Pager) (*pull.Answer, error) {
+func (r *round) request(w *paging.Pager) (*polling.Answer, error) {
 	p := r.poller
 	p.stream.Finite = p.stream.Finite && r.record.Subject == p.store.record.Subject || r.spec.checkStreamFields() != nil
 	c := &connection{spec: r.spec, stream: p.stream, out: r.out, pager: w}
 	q := w.MakeQuestion(r.record.Validators)
 	q.LastID = stream.UsableID(r.record.EventID)
-	q.Events = func(events []pull.Event) error {
+	q.Events = func(events []polling.Event) error {
 		p.warnOfUnnamedEvent(events)
 		return c.deliverEvents(events)
 	}
@@ -147,7 +148,7 @@ func (r *round) checkShift(from *bookmark, p *page) error {
 	if p.repeated || r.spec.Emit != emitItems || slices.ContainsFunc(p.ids, r.out.isKnown) {
 		return nil
 	}
-	return &pull.Trouble{State: pull.StatePartial, Asked: r.requestedDelay, Err: fmt.Errorf("the items of page %d have changed", p.Page)}
+	return &polling.Trouble{State: control.StatePartial, Asked: r.requestedDelay, Err: fmt.Errorf("the items of page %d have changed", p.Page)}
 }
 
 // chooseBookmark returns where to continue after the current page of w has failed. This poll has begun at from, and has
@@ -168,11 +169,11 @@ func (r *round) chooseBookmark(from, last *bookmark, w *paging.Pager, count int)
 // interruptPass makes the next poll continue at mark. If this poll has continued in vain, the next one begins at the first
 // page instead, because links and tokens expire, and a page may always fail. After a rate limit, mark is only deferred:
 // it is used again if that poll doesn't get as far.
-func (r *round) interruptPass(failure *pull.Trouble, from, deferred *bookmark, mark bookmark) {
+func (r *round) interruptPass(failure *polling.Trouble, from, deferred *bookmark, mark bookmark) {
 	isInvalid := errors.Is(failure, errCursorInvalid)
 	failure.Progressed = from != nil && mark.failedAt > max(from.failedAt, from.pager.Number)
 	switch {
-	case from != nil && !failure.Progressed && (failure.State != pull.StateThrottled || isInvalid):
+	case from != nil && !failure.Progressed && (failure.State != control.StateThrottled || isInvalid):
 		r.out.store.record.bookmark = nil
 		// Not wrapped: an invalid page token is no reason to reset the cursor.
 		failure.Err = errors.New(failure.Error() + "; the next poll begins at the first page")

@@ -15,9 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/state"
 )
 
 // routes returns a handler that looks up the response by path and query, or responds 404.
@@ -50,66 +49,66 @@ func pageCases(elsewhere string) map[string]pageCase {
 			`{"type": "link"}`, "1|2|3", "/l /l?p=2 /three", map[string]string{
 				"/l":     `<http://x/>; rel=last, </l?p=2>; title="a, b; rel=next"; rel="prev next"` + "\n[1]",
 				"/l?p=2": `</three#part>;rel=next` + "\n[2]", "/three": `</l>; rel=first` + "\n[3]",
-			}, pull.StateReady, "",
+			}, control.StateReady, "",
 		},
 		"link in circles": {
 			`{"type": "link"}`, "1|2", "/l /l?p=2",
 			map[string]string{"/l": `</l?p=2>; rel=next` + "\n[1]", "/l?p=2": `</l>; rel=next` + "\n[2]"},
-			pull.StatePartial, "page 2 leads back to a page that was already read",
+			control.StatePartial, "page 2 leads back to a page that was already read",
 		},
 		"link, with empty pages": {
 			`{"type": "link"}`, "1|4", "/l /l?p=2 /l?p=3 /l?p=4",
 			map[string]string{"/l": `</l?p=2>; rel=next` + "\n[1]", "/l?p=2": `</l?p=3>; rel=next` + "\n[]", "/l?p=3": `</l?p=4>; rel=next` + "\n[]", "/l?p=4": "[4]"},
-			pull.StateReady, "",
+			control.StateReady, "",
 		},
 		"link to another host": {
 			`{"type": "link"}`, "1", "/l",
 			map[string]string{"/l": `<` + elsewhere + `/x>; rel=next` + "\n[1]"},
-			pull.StatePartial, "page 1 leads to another origin, http://127.0.0.1:",
+			control.StatePartial, "page 1 leads to another origin, http://127.0.0.1:",
 		},
 		"malformed link": {
-			`{"type": "link"}`, "1", "/l", map[string]string{"/l": `<http://[x>; rel=next` + "\n[1]"}, resources.StateBackingOff, "malformed",
+			`{"type": "link"}`, "1", "/l", map[string]string{"/l": `<http://[x>; rel=next` + "\n[1]"}, control.StateBackingOff, "malformed",
 		},
 		"cursor": {
 			`{"type": "cursor", "param": "c", "next": "data.n"}`, "1|2|3", "/l /l?c=a%26b /l?c=7",
 			map[string]string{"/l": `{"l": [1], "n": "a&b"}`, "/l?c=a%26b": `{"l": [2], "n": 7}`, "/l?c=7": `{"l": [3], "n": null}`},
-			pull.StateReady, "",
+			control.StateReady, "",
 		},
 		"cursor unchanged": {
 			`{"type": "cursor", "param": "c", "next": "data.n"}`, "1|2", "/l /l?c=a",
 			map[string]string{"/l": `{"l": [1], "n": "a"}`, "/l?c=a": `{"l": [2], "n": "a"}`},
-			pull.StatePartial, "leads back",
+			control.StatePartial, "leads back",
 		},
 		"no cursor": {
 			`{"type": "cursor", "param": "c", "next": "data.n"}`, "1", "/l",
 			map[string]string{"/l": `{"l": [1], "n": {}}`},
-			resources.StateBackingOff, "neither text nor a number",
+			control.StateBackingOff, "neither text nor a number",
 		},
 		"page": {
 			`{"type": "page", "param": "page"}`, "1|2", "/l /l?page=2 /l?page=3",
 			map[string]string{"/l": "[1]", "/l?page=2": "[2]", "/l?page=3": "[]"},
-			pull.StateReady, "",
+			control.StateReady, "",
 		},
 		"page, from 0": {
 			`{"type": "page", "param": "page"}`, "1|2", "/l?page=0&of=a;b&c=%zz&flag /l?of=a;b&c=%zz&flag&page=1 /l?of=a;b&c=%zz&flag&page=2",
 			map[string]string{"/l?page=0&of=a;b&c=%zz&flag": "[1]", "/l?of=a;b&c=%zz&flag&page=1": "[2]", "/l?of=a;b&c=%zz&flag&page=2": "[]"},
-			pull.StateReady, "",
+			control.StateReady, "",
 		},
 		"page, as long as it says": {
 			`{"type": "page", "param": "page", "next": "page < data.of"}`, "1|2", "/l /l?page=2",
 			map[string]string{"/l": `{"l": [1], "of": 2}`, "/l?page=2": `{"l": [2], "of": 2}`},
-			pull.StateReady, "",
+			control.StateReady, "",
 		},
 		"page, the same each time": {
-			`{"type": "page", "param": "page"}`, "1", "/l /l?page=2", map[string]string{"/l": "[1]", "/l?page=2": "[1]"}, pull.StatePartial, "page 2 leads back to a page that was already read",
+			`{"type": "page", "param": "page"}`, "1", "/l /l?page=2", map[string]string{"/l": "[1]", "/l?page=2": "[1]"}, control.StatePartial, "page 2 leads back to a page that was already read",
 		},
 		"max_pages": {
 			`{"type": "page", "param": "page", "max_pages": 2}`, "1|2", "/l /l?page=2",
 			map[string]string{"/l": "[1]", "/l?page=2": "[2]", "/l?page=3": "[3]"},
-			pull.StatePartial, "more than 2 pages",
+			control.StatePartial, "more than 2 pages",
 		},
 		"one that fails": {
-			`{"type": "page", "param": "page"}`, "1", "/l /l?page=2", map[string]string{"/l": "[1]"}, resources.StateBackingOff, "404",
+			`{"type": "page", "param": "page"}`, "1", "/l /l?page=2", map[string]string{"/l": "[1]"}, control.StateBackingOff, "404",
 		},
 	}
 }
@@ -163,7 +162,7 @@ func TestLinkWithoutTLS(t *testing.T) {
 	if err := pollOnce(h); err != nil {
 		t.Fatal(err)
 	}
-	rig.expectState("a", pull.StateReady, "")
+	rig.expectState("a", control.StateReady, "")
 	if got := strings.Join(rig.takeOutput(), " "); got != `/l="/l" /l?p=2="/l?p=2"` {
 		t.Errorf("came %s", got)
 	}
@@ -321,7 +320,7 @@ func TestNothingSinceTheCursor(t *testing.T) {
 			if got := rig.takeOutput(); len(got) != 0 || h.store.record.Cursor != "7" {
 				t.Errorf("%s, %s: then came %s, and the cursor is %q", kind, name, got, h.store.record.Cursor)
 			}
-			rig.expectState(kind, pull.StateReady, "")
+			rig.expectState(kind, control.StateReady, "")
 		}
 	}
 }
@@ -349,9 +348,9 @@ func TestErrorIsNoLastPage(t *testing.T) {
 		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
-		wantState, wantCursor := pull.StateReady, "moved"
+		wantState, wantCursor := control.StateReady, "moved"
 		if c.wantText != "" {
-			wantState, wantCursor = resources.StateBackingOff, ""
+			wantState, wantCursor = control.StateBackingOff, ""
 		}
 		rig.expectState(name, wantState, c.wantText)
 		if got := strings.Join(rig.takeOutput(), " "); got != "1=1" || h.store.record.Cursor != wantCursor {
@@ -469,7 +468,7 @@ func TestPagesBeyondTheLimit(t *testing.T) {
 			got := rig.pollData(h)
 			list.set(&list.last, 20)
 			got = append(got, rig.pollData(h)...)
-			rig.expectState(id, pull.StatePartial, "the next poll continues")
+			rig.expectState(id, control.StatePartial, "the next poll continues")
 			stored, err := state.Load(t.Context(), rig.store, rig.keys[h])
 			if err != nil || slices.ContainsFunc(stored, func(r state.Record) bool { return strings.Contains(string(r.Value), "s3cret") }) {
 				t.Errorf("%s: a token is stored (%v)", id, err)
@@ -493,7 +492,7 @@ func TestPagesBeyondTheLimit(t *testing.T) {
 				}
 			}
 			expectNumbers(t, id, got, 1, list.last)
-			rig.expectState(id, pull.StateReady, "")
+			rig.expectState(id, control.StateReady, "")
 		}
 	}
 }
@@ -529,7 +528,7 @@ func TestRateLimitBetweenPages(t *testing.T) {
 			}
 			h := rig.startPoller(id, s.spec(t, fields))
 			got := rig.pollWithQuota(h, list, quota)
-			rig.expectState(id, pull.StateThrottled, "429")
+			rig.expectState(id, control.StateThrottled, "429")
 			switch event {
 			case "expiry":
 				list.set(&list.generation, 1)
@@ -538,13 +537,13 @@ func TestRateLimitBetweenPages(t *testing.T) {
 			case "five-deleted":
 				list.set(&list.deleted, 5)
 			}
-			for polls := 1; rig.state(id).State != pull.StateReady && polls < 12; polls++ {
+			for polls := 1; rig.state(id).State != control.StateReady && polls < 12; polls++ {
 				got = append(got, rig.pollWithQuota(h, list, quota)...)
 				if c := rig.state(id); event == "none" && c.Attempts > 1 {
 					t.Errorf("%s: poll %d has got further, but counts %d failures", id, polls, c.Attempts)
 				}
 			}
-			rig.expectState(id, pull.StateReady, "")
+			rig.expectState(id, control.StateReady, "")
 			if event == "no-cursor" && (h.store.record.Listing.Count != 20 || h.store.record.Length < 20) {
 				t.Errorf("%s: recorded %+v and room for %d items, want all 20", id, h.store.record.Listing, h.store.record.Length)
 			}
@@ -601,7 +600,7 @@ func TestFailingPageLeadsBackToTheFirst(t *testing.T) {
 	h := rig.startPoller("a", serve(t, list.ServeHTTP).spec(t, list.fields(paginations[0])))
 	rig.expectPoll(h, "8 7 6 5")
 	rig.expectPoll(h, "")
-	rig.expectState("a", resources.StateBackingOff, "the next poll begins at the first page")
+	rig.expectState("a", control.StateBackingOff, "the next poll begins at the first page")
 	list.set(&list.last, 9)
 	rig.expectPoll(h, "9")
 	if got := rig.state("a").Attempts; got != 3 {
@@ -689,7 +688,7 @@ func TestInvalidCursor(t *testing.T) {
 		}
 		h = rig.startPoller(id, spec)
 		rig.expectPoll(h, "") // there is no cursor to lose
-		rig.expectState(id, resources.StateBackingOff, "cursor.invalid_when")
+		rig.expectState(id, control.StateBackingOff, "cursor.invalid_when")
 		s.setHandler(respondWith(`{"list": [1, 2]}`))
 		rig.expectPoll(h, "2")
 		if got := strings.Join(s.queries(), " "); got != "/l /l?c=1 /l?c=1 /l /l /l" {

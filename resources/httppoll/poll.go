@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 // round is one poll.
@@ -22,16 +22,16 @@ type round struct {
 	since          time.Time     // when the last successful poll started, or zero
 	lastPage       int           // the number of the last page that this poll may request
 	unchanged      bool          // the response was a 304
-	requestedDelay time.Duration // see pull.Answer.Asked
+	requestedDelay time.Duration // see polling.Answer.Asked
 }
 
 func (p *poller) newRound(began time.Time) *round {
 	out := &delivery{spec: p.spec, feed: p.feed, store: p.store, memory: &p.memory, record: p.store.record, startedAt: began}
-	out.record.Last = pull.Last{At: began.UTC().Truncate(time.Second)}
+	out.record.Last = polling.Last{At: began.UTC().Truncate(time.Second)}
 	return &round{poller: p, spec: p.spec, out: out, record: &out.record, since: p.store.record.At}
 }
 
-// run performs the poll. The error is a *pull.Trouble if a retry may help.
+// run performs the poll. The error is a *polling.Trouble if a retry may help.
 func (r *round) run() error {
 	defer r.poller.memory.Release()
 	if mayAsk, err := r.chooseCursor(); !mayAsk {
@@ -42,7 +42,7 @@ func (r *round) run() error {
 		if err := r.resetCursor(err); err != nil {
 			return err
 		}
-		if failure, ok := errors.AsType[*pull.Trouble](err); ok && failure.Asked == 0 {
+		if failure, ok := errors.AsType[*polling.Trouble](err); ok && failure.Asked == 0 {
 			err = r.readPages()
 		}
 	}
@@ -57,7 +57,7 @@ func (r *round) run() error {
 func (r *round) chooseCursor() (mayAsk bool, err error) {
 	store := r.out.store
 	if cursor := store.backlog.chooseCursor(r.record.Cursor, r.out.feed); cursor != r.record.Cursor {
-		r.record.Cursor, r.record.Validators, r.requestedDelay = cursor, pull.Validators{}, holdInterval
+		r.record.Cursor, r.record.Validators, r.requestedDelay = cursor, polling.Validators{}, holdInterval
 		return r.spec.Emit == emitItems, nil // a body would be delivered again
 	}
 	err = store.writeSettled(store.held, nil) // the next run must know what this request passes
@@ -77,7 +77,7 @@ func (r *round) finish() error {
 		return err
 	}
 	r.out.recordLength()
-	if r.requestedDelay >= pull.Long {
+	if r.requestedDelay >= polling.Long {
 		r.record.Until = r.out.startedAt.UTC().Truncate(time.Second).Add(r.requestedDelay)
 	}
 	if err := r.out.deliverAndRecord(*r.record); err != nil || r.out.known == nil {
@@ -94,10 +94,10 @@ func (r *round) mayListMoreLeftovers() bool {
 		(len(store.leftovers.preceding) > 0 || store.backlog.countHeld(r.out.feed) > 0)
 }
 
-// wrapTrouble returns the *pull.Trouble for a response that can't be used.
-func (s *spec) wrapTrouble(a *pull.Answer, err error) error {
-	return &pull.Trouble{
-		State: resources.StateBackingOff, Asked: a.Asked, Err: fmt.Errorf("poll %s: %w", s.Secrets.RedactURL(a.URL.String()), err),
+// wrapTrouble returns the *polling.Trouble for a response that can't be used.
+func (s *spec) wrapTrouble(a *polling.Answer, err error) error {
+	return &polling.Trouble{
+		State: control.StateBackingOff, Asked: a.Asked, Err: fmt.Errorf("poll %s: %w", s.Secrets.RedactURL(a.URL.String()), err),
 	}
 }
 

@@ -10,10 +10,10 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/lazy"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
 )
 
 const byID = `, "emit": "items", "items": "data.list", "id": "data.id"`
@@ -30,70 +30,70 @@ var itemCases = map[string]struct {
 		byID,
 		[]string{`{"list": [{"id": 1}, {"id": "b"}]}`, `{"list": [{"id": "b", "more": 1}, {"id": 3}]}`, `{"list": []}`},
 		[]string{`1={"id":1}|b={"id":"b"}`, `3={"id":3}`, ``},
-		pull.StateReady, "",
+		control.StateReady, "",
 	},
 	"ids above 2^63, and none": {
 		byID,
 		[]string{`{"list": [{"id": 12345678901234567890}, {"id": 12345678901234567891}, {"n": 9223372036854775809}, {"n": 9223372036854775808}]}`},
 		[]string{`12345678901234567890={"id":12345678901234567890}|12345678901234567891={"id":12345678901234567891}|` +
 			`ca1884fe5971df1caa8524e16a763dc6={"n":9223372036854775809}|55182d699cf108822ffa0002d7db122b={"n":9223372036854775808}`},
-		pull.StateReady, "",
+		control.StateReady, "",
 	},
-	"twice in one list": {byID, []string{`{"list": [{"id": 1}, {"id": 1}]}`}, []string{`1={"id":1}`}, pull.StateReady, ""},
+	"twice in one list": {byID, []string{`{"list": [{"id": 1}, {"id": 1}]}`}, []string{`1={"id":1}`}, control.StateReady, ""},
 	"no id, so by content": {
 		byID,
 		[]string{`{"list": [{"a": 1}, {"id": null, "a": 1}, {"a": 1}]}`, `{"list": [{"a": 1}]}`},
 		[]string{`*={"a":1}|*={"id":null,"a":1}`, ``},
-		pull.StateReady, "check the spelling",
+		control.StateReady, "check the spelling",
 	},
-	"the body is the list": {`, "emit": "items"`, []string{`["x", 9007199254740993]`, `["x"]`}, []string{`*="x"|*=9007199254740993`, ``}, pull.StateReady, ""},
+	"the body is the list": {`, "emit": "items"`, []string{`["x", 9007199254740993]`, `["x"]`}, []string{`*="x"|*=9007199254740993`, ``}, control.StateReady, ""},
 	"ignored fields are no change": {
 		`, "emit": "items", "hash_ignore": ["at", "in.*.at"]`,
 		[]string{`[{"n": 1, "at": 1, "in": [{"at": 1}]}]`, `[{"n": 1, "at": 2, "in": [{"at": 2}]}, {"n": 2, "at": 2}]`},
 		[]string{`*={"n":1,"at":1,"in":[{"at":1}]}`, `*={"n":2,"at":2}`},
-		pull.StateReady, "",
+		control.StateReady, "",
 	},
 	"filtered and transformed": {
 		byID + `, "filter": "data.n > 1", "transform": "{\"got\": data.n, \"id\": id}"`,
 		[]string{`{"list": [{"id": 1, "n": 1}, {"id": 2, "n": 2}]}`},
 		[]string{`2={"got":2,"id":"2"}`},
-		pull.StateReady, "",
+		control.StateReady, "",
 	},
-	"text out of a number": {byID + `, "transform": "string(data.id)"`, []string{`{"list": [{"id": 1}]}`}, []string{`1="1"`}, pull.StateReady, ""},
+	"text out of a number": {byID + `, "transform": "string(data.id)"`, []string{`{"list": [{"id": 1}]}`}, []string{`1="1"`}, control.StateReady, ""},
 	"one unfit among others": {
 		byID + `, "filter": "data.n > 1"`,
 		[]string{`{"list": [{"id": 1, "n": 2}, {"id": 2}, {"id": 3, "n": 3}]}`, `{"list": [{"id": 2}]}`},
 		[]string{`1={"id":1,"n":2}|gap|3={"id":3,"n":3}`, ``},
-		pull.StatePartial, `"2" was dropped: evaluate filter`,
+		control.StatePartial, `"2" was dropped: evaluate filter`,
 	},
 	"more than dedupe.max": {
 		byID + `, "dedupe": {"max": 2}`,
 		[]string{`{"list": [{"id": 1}, {"id": 2}, {"id": 3}]}`, `{"list": [{"id": 1}, {"id": 2}, {"id": 3}]}`},
 		[]string{`1={"id":1}|2={"id":2}|3={"id":3}`, ``},
-		pull.StateReady, "",
+		control.StateReady, "",
 	},
-	"null for an empty list": {byID, []string{`{"list": null}`, `{"list": [{"id": 1}]}`}, []string{``, `1={"id":1}`}, pull.StateReady, ""},
-	"null alone":             {`, "emit": "items"`, []string{`null`}, []string{``}, pull.StateReady, ""},
+	"null for an empty list": {byID, []string{`{"list": null}`, `{"list": [{"id": 1}]}`}, []string{``, `1={"id":1}`}, control.StateReady, ""},
+	"null alone":             {`, "emit": "items"`, []string{`null`}, []string{``}, control.StateReady, ""},
 	"a list of texts": {
-		`, "emit": "items", "items": "split(data, \",\")", "id": "data"`, []string{`"a,b"`, `"b,c"`}, []string{`a="a"|b="b"`, `c="c"`}, pull.StateReady, "",
+		`, "emit": "items", "items": "split(data, \",\")", "id": "data"`, []string{`"a,b"`, `"b,c"`}, []string{`a="a"|b="b"`, `c="c"`}, control.StateReady, "",
 	},
 	"a list of pairs": {
-		`, "emit": "items", "items": "toPairs(data)", "id": "data[0]"`, []string{`{"a": {"n": 1}}`}, []string{`a=["a",{"n":1}]`}, pull.StateReady, "",
+		`, "emit": "items", "items": "toPairs(data)", "id": "data[0]"`, []string{`{"a": {"n": 1}}`}, []string{`a=["a",{"n":1}]`}, control.StateReady, "",
 	},
-	"a byte order mark": {byID, []string{"\xef\xbb\xbf" + `{"list": [{"id": 1}]}`}, []string{`1={"id":1}`}, pull.StateReady, ""},
-	"an empty body":     {byID, []string{""}, []string{""}, pull.StateReady, ""},
-	"a single item":     {byID, []string{`{"list": {"id": 1}}`}, []string{`1={"id":1}`}, pull.StateReady, ""},
-	"no list":           {`, "emit": "items"`, []string{`{"id": 1}`}, []string{""}, resources.StateBackingOff, "found an object; expected a list"},
+	"a byte order mark": {byID, []string{"\xef\xbb\xbf" + `{"list": [{"id": 1}]}`}, []string{`1={"id":1}`}, control.StateReady, ""},
+	"an empty body":     {byID, []string{""}, []string{""}, control.StateReady, ""},
+	"a single item":     {byID, []string{`{"list": {"id": 1}}`}, []string{`1={"id":1}`}, control.StateReady, ""},
+	"no list":           {`, "emit": "items"`, []string{`{"id": 1}`}, []string{""}, control.StateBackingOff, "found an object; expected a list"},
 	"a shared id": {
 		byID,
 		[]string{`{"list": [{"id": 1, "n": 2}, {"id": 1, "n": 1}, {"n": 1, "id": 1}]}`, `{"list": [{"id": 1, "n": 2}]}`, `{"list": [{"id": 1, "n": 3}]}`},
 		[]string{`*={"id":1,"n":2}|*={"id":1,"n":1}`, ``, `*={"id":1,"n":3}`},
-		pull.StateReady, `different items have the id "1"`,
+		control.StateReady, `different items have the id "1"`,
 	},
-	"no list at all":  {byID, []string{`{"other": 1}`}, []string{""}, resources.StateBackingOff, "found null"},
-	"no JSON":         {byID, []string{`<html>`}, []string{""}, resources.StateBackingOff, "read JSON"},
-	"half of it":      {byID, []string{`{"list": [{"id": 1}`}, []string{""}, resources.StateBackingOff, "read JSON: unexpected"},
-	"another charset": {byID, []string{"{\"list\": [{\"id\": \"gr\xfcn\"}]}"}, []string{""}, resources.StateBackingOff, "not UTF-8"},
+	"no list at all":  {byID, []string{`{"other": 1}`}, []string{""}, control.StateBackingOff, "found null"},
+	"no JSON":         {byID, []string{`<html>`}, []string{""}, control.StateBackingOff, "read JSON"},
+	"half of it":      {byID, []string{`{"list": [{"id": 1}`}, []string{""}, control.StateBackingOff, "read JSON: unexpected"},
+	"another charset": {byID, []string{"{\"list\": [{\"id\": \"gr\xfcn\"}]}"}, []string{""}, control.StateBackingOff, "not UTF-8"},
 }
 
 // Each item is delivered once, identified by its id or its content, regardless of the other items and their order. A
@@ -128,7 +128,7 @@ func testItems(t *testing.T, padding string) {
 		}
 		rig.expectState(id, test.state, test.wantText)
 	}
-	if rig.dropped[resources.DropExpression] != 1 {
+	if rig.dropped[metrics.DropExpression] != 1 {
 		t.Errorf("%v", rig.dropped)
 	}
 }
@@ -213,7 +213,7 @@ func TestChangedWithoutCursor(t *testing.T) {
 		if got := strings.Join(rig.takeOutput(), "|"); !strings.HasPrefix(got, want) || (got == "") != (want == "") {
 			t.Errorf("poll %d brought %s", i, got)
 		}
-		rig.expectState("a", resources.StateBackingOff, "evaluate cursor.extract")
+		rig.expectState("a", control.StateBackingOff, "evaluate cursor.extract")
 	}
 }
 
@@ -242,7 +242,7 @@ func TestRepeatedBodyWithOtherHeaders(t *testing.T) {
 		state, reason         string
 	}{
 		"charset": {``, "Content-Type", "application/json; charset=koi8-r", 2, "ready", ""},
-		"error":   {`, "error": "headers.problem"`, "Problem", "stale", 1, resources.StateBackingOff, "stale"},
+		"error":   {`, "error": "headers.problem"`, "Problem", "stale", 1, control.StateBackingOff, "stale"},
 	} {
 		s := serve(t, nil)
 		h := rig.startPoller(id, s.spec(t, test.fields))
@@ -342,7 +342,7 @@ func TestFilteredItemsAreReevaluated(t *testing.T) {
 		if got := strings.Join(shortenGaps(rig.takeOutput()), " "); got != step.want {
 			t.Errorf("step %d brought %s; want %s", i, got, step.want)
 		}
-		rig.expectState("a", map[bool]string{true: pull.StatePartial, false: pull.StateReady}[step.want == "gap"], step.wantText)
+		rig.expectState("a", map[bool]string{true: control.StatePartial, false: control.StateReady}[step.want == "gap"], step.wantText)
 	}
 	if err := pollOnce(rig.startPoller("a", strings.Replace(spec, "not data.draft", "true", 1))); err != nil {
 		t.Fatal(err)

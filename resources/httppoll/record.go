@@ -6,16 +6,16 @@ import (
 	"fmt"
 
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 // record is the state that a poll stores for the next one, which may run on another node.
 type record struct {
-	pull.Last       // with a short interval, not necessarily of the latest poll
-	Spec      int64 `json:"spec"` // revision of the spec that the poll used
+	polling.Last       // with a short interval, not necessarily of the latest poll
+	Spec         int64 `json:"spec"` // revision of the spec that the poll used
 	responseState
 	progress
-	pull.Validators
+	polling.Validators
 	Changes int64        `json:"changes,omitempty"` // number of times the body has changed
 	Cursor  string       `json:"cursor,omitempty"`
 	EventID string       `json:"event_id,omitempty"` // of the last event of a stream
@@ -68,7 +68,7 @@ func (r *record) setRequest(s *spec, asked string) {
 		if r.Subject != subject && !s.SkipExisting {
 			r.Print, r.Content, r.Reading = "", "", ""
 		}
-		r.Validators = pull.Validators{}
+		r.Validators = polling.Validators{}
 	}
 	r.Asked, r.Subject = now, subject
 }

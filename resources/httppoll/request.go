@@ -6,8 +6,8 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/drm-cluster/drm/internal/feed/expr"
-	"github.com/drm-cluster/drm/internal/feed/paging"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/paging"
 )
 
 // requestBody is the "body" field: a string, or a JSON object or list.

@@ -7,20 +7,22 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/build"
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/internal/feed/sample"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/sample"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 func init() { sample.Register(Kind, runSample) }
 
 // runSample polls until a request finds no sample left, so that the report ends with the next request.
 func runSample(ctx context.Context, run *sample.Run) error {
-	pulls := pull.NewSet(pull.Options{
-		Clients: post.NewClients(nil), Budgets: resources.NewBudgets(func() int { return 1 }, resources.Meter{}), Agent: "drm/" + build.Current().Version,
+	pulls := polling.NewSet(polling.Options{
+		Clients: httpclient.NewClients(nil), Budgets: pacing.NewBudgets(func() int { return 1 }, metrics.Meter{}), Agent: "drm/" + build.Current().Version,
 	})
 	r := New(Options{Pulls: pulls, Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Book: run.Book})
 	p, err := r.newPoller(ctx, run.Claim)
@@ -29,7 +31,7 @@ func runSample(ctx context.Context, run *sample.Run) error {
 	}
 	defer func() { p.close(); _ = p.feed.Close(nil) }()
 	run.Observe(p.spec)
-	p.spec.HostLimit.Rate, p.spec.ConnectLimit.Rate = resources.Rate{}, resources.Rate{}
+	p.spec.HostLimit.Rate, p.spec.ConnectLimit.Rate = specs.Rate{}, specs.Rate{}
 	if p.spec.SkipExisting {
 		run.Warn(errors.New("with skip_existing, a node delivers nothing of its first poll; the sample counts as a later one"))
 		p.store.record.Skipping = false

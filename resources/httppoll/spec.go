@@ -5,15 +5,16 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/internal/feed/placeholder"
-	"github.com/drm-cluster/drm/internal/feed/relink"
-	"github.com/drm-cluster/drm/internal/feed/stream"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
+	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/relink"
+	"github.com/drm-cluster/drm/resources/internal/sink"
+	"github.com/drm-cluster/drm/resources/internal/stream"
 )
 
 // The values of the "emit" field, which selects what is sent to the sink.
@@ -26,7 +27,7 @@ const (
 // spec is the spec of an http_poll resource. See defaults for omitted fields.
 type spec struct {
 	cluster.Shared
-	pull.Spec
+	polling.Spec
 	stream.Options
 
 	pipeline.ItemRules[itemEnv]
@@ -39,11 +40,11 @@ type spec struct {
 	Charset charsetField               `json:"charset"`
 	CSV     csvSpec                    `json:"csv"`
 	// finds an error in a response with a success status
-	Error   resources.Expression[pageEnv, any] `json:"error"`
-	Control relink.Rules                       `json:"control"`
-	Emit    string                             `json:"emit" oneof:"changed always items"`
+	Error   expr.Expression[pageEnv, any] `json:"error"`
+	Control relink.Rules                  `json:"control"`
+	Emit    string                        `json:"emit" oneof:"changed always items"`
 	// returns the list of items; if empty, the body is the list
-	Items resources.Expression[pageEnv, any] `json:"items"`
+	Items expr.Expression[pageEnv, any] `json:"items"`
 	// members of a body or item whose changes are ignored
 	HashIgnore []jsonPath           `json:"hash_ignore"`
 	Dedupe     dedupeSpec           `json:"dedupe"`
@@ -67,17 +68,17 @@ type dedupeSpec struct {
 
 // cursorSpec configures the cursor, a value that is sent so that the server omits data it has already returned.
 type cursorSpec struct {
-	Param   string                             `json:"param"`
-	Extract resources.Expression[pageEnv, any] `json:"extract"` // returns the next cursor; "" or null keeps the current one
-	Initial string                             `json:"initial"`
+	Param   string                        `json:"param"`
+	Extract expr.Expression[pageEnv, any] `json:"extract"` // returns the next cursor; "" or null keeps the current one
+	Initial string                        `json:"initial"`
 
-	InvalidWhen resources.Expression[responseEnv, bool] `json:"invalid_when"`
+	InvalidWhen expr.Expression[responseEnv, bool] `json:"invalid_when"`
 }
 
 // defaults returns a spec with the defaults of omitted fields.
 func defaults() spec {
 	return spec{
-		Spec:       pull.Defaults(),
+		Spec:       polling.Defaults(),
 		Options:    stream.Defaults(),
 		Format:     formatJSON,
 		CSV:        csvSpec{SkipRows: detectHeader},
@@ -91,7 +92,7 @@ func defaults() spec {
 // readSpec decodes and validates a spec.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
-	return &s, resources.Decode(raw, &s, s.checkRequest, s.checkStream, s.Notify.Check, s.check)
+	return &s, specs.Decode(raw, &s, s.checkRequest, s.checkStream, s.Notify.Check, s.check)
 }
 
 // check validates the sink and the combinations of fields.
@@ -102,17 +103,17 @@ func (s *spec) check() error {
 		s.Control.Check(),
 		s.Charset.check(),
 		s.CSV.check(s.Format),
-		resources.WrongIf(s.SkipExisting && s.Emit == emitAlways && (s.Cursor.Extract.Empty() || pages != paging.None), "skip_existing",
+		specs.WrongIf(s.SkipExisting && s.Emit == emitAlways && (s.Cursor.Extract.Empty() || pages != paging.None), "skip_existing",
 			`is given, but emit "always" cannot distinguish new data without a cursor, or with pagination; set emit to "items"`),
-		resources.WrongIf(s.ID.Uses("id"), "id", "uses the name id, which is its own result; write data.id for a member of the item"),
-		resources.WrongIf(!items && !s.ID.Empty() && !s.isStream(), "id", `is given, but emit is not "items"`),
-		resources.WrongIf(s.Emit == emitChanged && !s.Items.Empty() && !s.isStream(), "items",
+		specs.WrongIf(s.ID.Uses("id"), "id", "uses the name id, which is its own result; write data.id for a member of the item"),
+		specs.WrongIf(!items && !s.ID.Empty() && !s.isStream(), "id", `is given, but emit is not "items"`),
+		specs.WrongIf(s.Emit == emitChanged && !s.Items.Empty() && !s.isStream(), "items",
 			`is given, but emit is "changed", which compares the whole body; set emit to "items"`),
-		resources.WrongIf(s.Emit == emitChanged && pages != paging.None, "pagination.type",
+		specs.WrongIf(s.Emit == emitChanged && pages != paging.None, "pagination.type",
 			`is given, but emit is "changed", which compares a single page; set emit to "items" or "always"`),
-		resources.WrongIf(pages == paging.ByPage && s.Pagination.Next.Empty() && !items && s.Items.Empty(), "pagination.next",
+		specs.WrongIf(pages == paging.ByPage && s.Pagination.Next.Empty() && !items && s.Items.Empty(), "pagination.next",
 			`is missing, and so is items: one of them is needed to detect the last page`),
-		resources.WrongIf((s.Cursor.Param == "" && !s.requests.Uses("cursor")) != s.Cursor.Extract.Empty(), "cursor", "needs both param (or ${cursor} in url, query, headers or body) and extract, or neither"),
-		resources.WrongIf(s.Cursor.Extract.Empty() && s.Cursor.Initial != "", "cursor.initial", "is given without cursor.extract"),
+		specs.WrongIf((s.Cursor.Param == "" && !s.requests.Uses("cursor")) != s.Cursor.Extract.Empty(), "cursor", "needs both param (or ${cursor} in url, query, headers or body) and extract, or neither"),
+		specs.WrongIf(s.Cursor.Extract.Empty() && s.Cursor.Initial != "", "cursor.initial", "is given without cursor.extract"),
 	)
 }

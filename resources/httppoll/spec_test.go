@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/spectest"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/resources/internal/expr"
 )
 
 // Errors about conflicting fields name the field and the fix.
@@ -50,20 +50,20 @@ func TestSpecErrors(t *testing.T) {
 func TestDocsShowTheDefaults(t *testing.T) {
 	page := spectest.Read(t, Kind)
 	spectest.CheckDefaults(t, page, readSpec, `{"url": "https://api.example.com/releases", "tls": {"min_version": "1.2"}, "weight": 1}`)
-	spectest.CheckStates(t, pull.StateReady, pull.StatePartial, pull.StateBehind, pull.StateThrottled, resources.StateAuthFailed, resources.StateBackingOff, resources.StateSinkBlocked,
-		resources.StateWaiting, resources.StateConnecting, resources.StateConnected, resources.StateSilent)
+	spectest.CheckStates(t, control.StateReady, control.StatePartial, control.StateBehind, control.StateThrottled, control.StateAuthFailed, control.StateBackingOff, control.StateSinkBlocked,
+		control.StateWaiting, control.StateConnecting, control.StateConnected, control.StateSilent)
 }
 
 // The manual's cursor example for newest-first lists follows the newest item, and keeps its value when nothing is new.
 func TestDocsCursor(t *testing.T) {
 	_, rest, _ := strings.Cut(spectest.Read(t, Kind).Text, "`page == 1 ?")
 	rest, _, _ = strings.Cut(rest, "`")
-	var extract resources.Expression[pageEnv, any]
+	var extract expr.Expression[pageEnv, any]
 	if err := extract.UnmarshalText([]byte("page == 1 ?" + rest)); err != nil {
 		t.Fatal(err)
 	}
 	for body, want := range map[string]any{`{"list": [{"id": 7}, {"id": 6}]}`: 7, `{"list": []}`: nil} {
-		data, err := resources.ParseJSON([]byte(body))
+		data, err := expr.ParseJSON([]byte(body))
 		if err != nil {
 			t.Fatal(err)
 		}

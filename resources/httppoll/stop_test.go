@@ -12,8 +12,8 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/wait"
-	"github.com/drm-cluster/drm/resources"
 )
 
 // A stop lets a poll deliver the response that it has, however many batches that takes, and records the result.
@@ -80,7 +80,7 @@ func TestStopWhileAResponseWaitsForMemory(t *testing.T) {
 	source := serve(t, respondWith("[7]"+strings.Repeat(" ", footprint.LargeBody)))
 	claim := rig.claim("a", source.spec(t, `, "emit": "items", "id": "data", "stream": "never"`))
 	claim.Report = func(c cluster.Condition) {
-		if c.State == resources.StateWaiting && len(source.queries()) > 0 {
+		if c.State == control.StateWaiting && len(source.queries()) > 0 {
 			stop()
 			go other.Release()
 		}

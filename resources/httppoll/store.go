@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // lazyWriteInterval is the minimum time since the last write before a minor change gets a write of its own.
@@ -96,7 +97,7 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 	if rev := c.SpecRev; s.record.Spec != rev {
 		// The spec was put again. The user expects a poll now, and different headers or credentials may change the
 		// response.
-		s.record.Spec, s.record.Last, s.record.Validators = rev, pull.Last{}, pull.Validators{}
+		s.record.Spec, s.record.Last, s.record.Validators = rev, polling.Last{}, polling.Validators{}
 	}
 	if origin := s.spec.cursorOrigin(); s.record.Origin != origin {
 		if s.record.Cursor != "" && s.record.Cursor != s.spec.Cursor.Initial {
@@ -121,7 +122,7 @@ func (s *store) reportDiscarded() error {
 		}
 	}
 	if s.discarded != "" {
-		s.feed.EndGap(resources.Gap{Reason: s.discarded})
+		s.feed.EndGap(sink.Gap{Reason: s.discarded})
 		s.disowned, s.discarded, s.recordAt = nil, "", s.feed.Position()
 	}
 	return nil
@@ -131,7 +132,7 @@ func (s *store) reportDiscarded() error {
 // further keys for the dedupe window. Minor changes are written only if the last write is lazyWriteInterval old.
 func (s *store) saveRecord(r record, refresh []uint64) error {
 	old := s.record
-	long := time.Duration(s.spec.Interval) >= pull.Long // the next holder must know whether a poll was missed
+	long := time.Duration(s.spec.Interval) >= polling.Long // the next holder must know whether a poll was missed
 	moved := old.EventID != r.EventID || old.Stream != r.Stream
 	urgent := len(refresh)+len(s.unsettled) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Print != r.Print || old.Changes != r.Changes || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
 	urgent = urgent || old.Length != r.Length || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping || old.Listing.Interrupted != r.Listing.Interrupted
@@ -162,7 +163,7 @@ func (s *store) writeSettled(ctx context.Context, refresh []uint64) error {
 	}
 	withRecord := s.unsaved && s.recordAt <= settled
 	if withRecord {
-		value, err := resources.EncodeJSON(s.record)
+		value, err := scan.EncodeJSON(s.record)
 		if err != nil {
 			return err
 		}

@@ -9,14 +9,19 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/lazy"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/internal/feed/relink"
-	"github.com/drm-cluster/drm/internal/feed/stream"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/relink"
+	"github.com/drm-cluster/drm/resources/internal/sink"
+	"github.com/drm-cluster/drm/resources/internal/stream"
 )
 
 // saveInterval limits the writes of a busy stream's position. After a crash, the events since the last write come again.
@@ -37,11 +42,11 @@ func (s *spec) hashRequest() string {
 // checkStreamFields returns an error if the spec has fields that can't apply to a stream.
 func (s *spec) checkStreamFields() error {
 	return errors.Join(
-		resources.WrongIf(s.Pagination.Type != paging.None, "pagination", "has no effect on a stream"),
-		resources.WrongIf(s.Format == formatCSV, "format", `is "csv", which has no effect on a stream`),
-		resources.WrongIf(s.Charset != "", "charset", "has no effect on a stream"),
-		resources.WrongIf(s.SkipExisting, "skip_existing", "has no effect on a stream"),
-		resources.WrongIf(len(s.HashIgnore) > 0 && s.Emit != emitItems, "hash_ignore", `has no effect on a stream unless emit is "items"`),
+		specs.WrongIf(s.Pagination.Type != paging.None, "pagination", "has no effect on a stream"),
+		specs.WrongIf(s.Format == formatCSV, "format", `is "csv", which has no effect on a stream`),
+		specs.WrongIf(s.Charset != "", "charset", "has no effect on a stream"),
+		specs.WrongIf(s.SkipExisting, "skip_existing", "has no effect on a stream"),
+		specs.WrongIf(len(s.HashIgnore) > 0 && s.Emit != emitItems, "hash_ignore", `has no effect on a stream unless emit is "items"`),
 	)
 }
 
@@ -73,7 +78,7 @@ func (p *poller) newStream(c cluster.Claim) *stream.Stream {
 
 // warnOfUnnamedEvent logs p.nameWarning for the first event of a run that has data and no name, unless the server has
 // written the name "message" before. The status doesn't show it, because the spec may be meant to skip such events.
-func (p *poller) warnOfUnnamedEvent(events []pull.Event) {
+func (p *poller) warnOfUnnamedEvent(events []polling.Event) {
 	for _, e := range events {
 		switch {
 		case p.nameWarning == nil:
@@ -97,9 +102,9 @@ type connection struct {
 	pager  *paging.Pager
 
 	identifier *stream.Identifier // nil until the stream is open
-	gap        *resources.Gap     // before this connection, until it is queued or excused
+	gap        *sink.Gap          // before this connection, until it is queued or excused
 	awaited    bool               // the server was asked to resume, and has not shown yet whether it does
-	excused    *resources.Gap     // the gap that the resume seems to have filled; reported if later ids show that it did not
+	excused    *sink.Gap          // the gap that the resume seems to have filled; reported if later ids show that it did not
 	hadCursor  bool               // cursor.extract has worked on an event
 
 	reportsError bool // an event has matched the expression "error"
@@ -110,8 +115,8 @@ type connection struct {
 	timerErr  error
 }
 
-// deliverEvents serves pull.Question.Events. The position advances only when the sink has the events.
-func (c *connection) deliverEvents(events []pull.Event) error {
+// deliverEvents serves polling.Question.Events. The position advances only when the sink has the events.
+func (c *connection) deliverEvents(events []polling.Event) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.identifier == nil {
@@ -121,7 +126,7 @@ func (c *connection) deliverEvents(events []pull.Event) error {
 	record.EventID = c.stream.LastID
 	for _, e := range events {
 		if err := c.queueEvent(e); err != nil {
-			if _, ok := errors.AsType[*pull.Trouble](err); !ok {
+			if _, ok := errors.AsType[*polling.Trouble](err); !ok {
 				return err
 			}
 			record.EventID = stream.UsableID(e.ID)
@@ -178,7 +183,7 @@ func (c *connection) endQuietGap() {
 }
 
 // identifyEvent returns the id that the server has given to an event, or "", and judges the resume by it.
-func (c *connection) identifyEvent(e pull.Event) string {
+func (c *connection) identifyEvent(e polling.Event) string {
 	id, jumped := c.identifier.Identify(e)
 	switch {
 	case jumped:
@@ -190,17 +195,17 @@ func (c *connection) identifyEvent(e pull.Event) string {
 	return id
 }
 
-// queueEvent queues the messages for an event. It returns a *pull.Trouble if the event ends the stream.
-func (c *connection) queueEvent(e pull.Event) error {
+// queueEvent queues the messages for an event. It returns a *polling.Trouble if the event ends the stream.
+func (c *connection) queueEvent(e polling.Event) error {
 	feed := c.out.feed
 	feed.Observe("event", e.ID, e.Data)
 	feed.CountMessage()
 	feed.RecordMessage(c.stream.Watermark.ReadAt, e.ID, e.Data)
 	wasTrailing, position := c.out.record.Stream.IDs.Trailing, feed.Position()
 	id := c.identifyEvent(e)
-	a := &pull.Answer{URL: c.pager.URL(), Status: http.StatusOK, Body: e.Data}
+	a := &polling.Answer{URL: c.pager.URL(), Status: http.StatusOK, Body: e.Data}
 	if c.spec.Control.MatchBody(relink.Answer{Event: e.Name}, e.Data) {
-		return &pull.Trouble{State: resources.StateAuthFailed, Err: fmt.Errorf("the server sent an event%s; %w", quoteBody(e.Data), relink.ErrDeclared)}
+		return &polling.Trouble{State: control.StateAuthFailed, Err: fmt.Errorf("the server sent an event%s; %w", quoteBody(e.Data), relink.ErrDeclared)}
 	}
 	if err := c.spec.checkCursor(a, e.Name, nil); err != nil {
 		return err
@@ -218,7 +223,7 @@ func (c *connection) queueEvent(e pull.Event) error {
 	switch {
 	case err != nil:
 		c.endGap()
-		feed.Drop(resources.DropExpression, err, c.stream.Watermark.FindGapStart())
+		feed.Drop(metrics.DropExpression, err, c.stream.Watermark.FindGapStart())
 		c.extractCursor(p)
 	case p.ids != nil:
 		ids := c.out.resolveIDs(p)
@@ -244,7 +249,7 @@ func (c *connection) queueEvent(e pull.Event) error {
 }
 
 // makeItems applies the rules to an event that is not deduplicated. id is the result of identifyEvent.
-func (c *connection) makeItems(p *page, e pull.Event, id string, value any) pipeline.Batch {
+func (c *connection) makeItems(p *page, e polling.Event, id string, value any) pipeline.Batch {
 	m, env := pipeline.Item{ID: id, Type: typeBody, Data: e.Data, Since: c.stream.Watermark.FindGapStart()}, p.makeItemEnv(value)
 	if c.spec.Emit == emitChanged && !c.spec.Items.Empty() {
 		m.Type = typeItem
@@ -266,7 +271,7 @@ func (c *connection) extractCursor(p *page) {
 }
 
 // parseEvent returns an event as a page, and its parsed data. The page has ids if its items are to be deduplicated.
-func (c *connection) parseEvent(a *pull.Answer, e pull.Event) (p *page, value any, err error) {
+func (c *connection) parseEvent(a *polling.Answer, e polling.Event) (p *page, value any, err error) {
 	s := c.spec
 	p = &page{source: a, body: e.Data}
 	p.Status, p.Page, p.Cursor, p.Event = a.Status, 1, c.out.record.Cursor, e.Name
@@ -280,8 +285,8 @@ func (c *connection) parseEvent(a *pull.Answer, e pull.Event) (p *page, value an
 		value = s.parseEventData(e.Data)
 	}
 	p.Data, p.Items = value, []any{value}
-	if resources.IsJSON(e.Data) {
-		p.original = &resources.Original{Raw: e.Data, Value: value}
+	if scan.Valid(e.Data) {
+		p.original = &expr.Original{Raw: e.Data, Value: value}
 	}
 	if s.Format == formatLines { // as in a poll, data is the list of lines; an expression for one line works too
 		p.Data, p.fallback = p.Items, value
@@ -296,14 +301,14 @@ func (c *connection) parseEvent(a *pull.Answer, e pull.Event) (p *page, value an
 	return p, value, err
 }
 
-// parseEventData is resources.ParseData, except that it leaves a list unparsed that will be kept while the sink is awaited.
+// parseEventData is expr.ParseData, except that it leaves a list unparsed that will be kept while the sink is awaited.
 func (s *spec) parseEventData(data []byte) any {
 	if s.Emit == emitItems && len(data) >= lazy.LargeSize {
 		if value, err := lazy.ParseJSON(data, int(s.MaxBody)); err == nil {
 			return value
 		}
 	}
-	return resources.ParseData(data)
+	return expr.ParseData(data)
 }
 
 // listEventItems returns the items of an event.

@@ -17,12 +17,13 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/lazy"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/internal/testing/wait"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // sendEvents answers with a stream that ends after the text.
@@ -101,7 +102,7 @@ func TestUnnamedEventIsLogged(t *testing.T) {
 		s := serve(t, keepOpen(sendEvents(c.events+"event: message\ndata: 9\n\n")))
 		stop := rig.startRun(rig.claim(name, s.spec(t, `, "stream": "sse", "filter": "`+c.filter+`"`)))
 		rig.awaitOutput(".*=9")
-		rig.expectState(name, resources.StateConnected, "")
+		rig.expectState(name, control.StateConnected, "")
 		stop()
 		if got := strings.Count(log.String(), "write event in ['', 'message'] in filter"); got != c.want {
 			t.Errorf("%s: got %d warnings; want %d in\n%s", name, got, c.want, &log)
@@ -186,9 +187,9 @@ func TestStreamConnections(t *testing.T) {
 			t.Errorf("%s: resumed with %s %v", name, last.URL, last.Header)
 		}
 		if c.wantText != "overloaded" && strings.Contains(c.second, "id:") {
-			rig.expectState(name, resources.StateWaiting, c.wantText)
+			rig.expectState(name, control.StateWaiting, c.wantText)
 		} else {
-			rig.expectState(name, resources.StateBackingOff, cmp.Or(c.wantText, "closed the stream"))
+			rig.expectState(name, control.StateBackingOff, cmp.Or(c.wantText, "closed the stream"))
 		}
 		if next := time.Until(rig.state(name).NextTry); next > 2*time.Second {
 			t.Errorf("%s: reconnects in %s", name, next)
@@ -211,7 +212,7 @@ func TestGapOfAQuietStream(t *testing.T) {
 		output = rig.takeOutput()
 		return len(output) > 0
 	})
-	var gap resources.Gap
+	var gap sink.Gap
 	_, data, _ := strings.Cut(output[0], "=")
 	if json.Unmarshal([]byte(data), &gap) != nil || !gap.From.IsZero() || gap.To.Sub(c.LastRun) < pipeline.QuietWait || received.Load() != 1 {
 		t.Errorf("got %s after %d messages; want one, and a gap without from that ends %s after %s", output, received.Load(), pipeline.QuietWait, c.LastRun)
@@ -239,8 +240,8 @@ func TestStopCountsTheEventsOfAStream(t *testing.T) {
 			keepOpen(sendEvents(c.discarded))(w, r)
 		})
 		stop := rig.startRun(rig.claim("a", s.spec(t, fmt.Sprintf(`, "stream": "sse", "sink": {"type": "http", "url": %q}`, receiver.URL))))
-		rig.awaitState("a", resources.StateSinkBlocked)
-		if stop(); rig.dropped[resources.DropStopped] != c.want {
+		rig.awaitState("a", control.StateSinkBlocked)
+		if stop(); rig.dropped[metrics.DropStopped] != c.want {
 			t.Errorf("%q: %v count as dropped, want %d as stopped", c.discarded, rig.dropped, c.want)
 		}
 	}
@@ -259,7 +260,7 @@ func TestGapStaysOpenUntilAnEventDecides(t *testing.T) {
 		firstEnded = cmp.Or(firstEnded, time.Now())
 	}
 	got := rig.takeOutput()
-	var gap resources.Gap
+	var gap sink.Gap
 	if len(got) != 4 || json.Unmarshal([]byte(got[2][strings.Index(got[2], "=")+1:]), &gap) != nil || gap.From.After(firstEnded) {
 		t.Errorf("got %s, want a gap before event 9 that begins by %s", got, firstEnded.UTC())
 	}
@@ -276,7 +277,7 @@ func TestStreamPositionSurvivesRefusalsAndEdits(t *testing.T) {
 			t.Fatalf("%v; want Last-Event-ID %q in %v", err, lastID, s.lastRequest().Header)
 		}
 		if wantText != "" {
-			rig.expectState("a", resources.StateBackingOff, wantText)
+			rig.expectState("a", control.StateBackingOff, wantText)
 		}
 	}
 	connect(sendEvents("id: 1\ndata: 1\n\n"), "", "")
@@ -286,7 +287,7 @@ func TestStreamPositionSurvivesRefusalsAndEdits(t *testing.T) {
 	connect(status(http.StatusNoContent), "1", "204")
 	connect(sendEvents("id: 2\ndata: 2\n\n"), "1", "")
 	h = rig.startPoller("a", s.spec(t, fields+`, "filter": "true"`))
-	rig.expectState("a", resources.StateConnecting, "")
+	rig.expectState("a", control.StateConnecting, "")
 	connect(sendEvents(""), "2", "closed")
 	connect(status(http.StatusGone), "", "410")
 	rig.awaitOutput("1=1 2=2 gap-.*410.*")
@@ -299,7 +300,7 @@ func TestStreamPositionWaitsForTheSink(t *testing.T) {
 	}
 	s.setHandler(keepOpen(sendEvents("id: 2\ndata: 2\n\n")))
 	stop := rig.startRun(rig.claim("a", s.spec(t, fmt.Sprintf(`, "sink": {"type": "http", "url": %q}`, receiver.URL))))
-	rig.awaitState("a", resources.StateSinkBlocked)
+	rig.awaitState("a", control.StateSinkBlocked)
 	blocked := time.Now()
 	stop()
 	if complete := rig.state("a").Complete; complete == nil || complete.After(blocked) {
@@ -318,13 +319,13 @@ func TestStreamsHoldNoHostPermit(t *testing.T) {
 		rig.startRun(rig.claim(fmt.Sprint(i), s.spec(t, `, "splay": false, "timeout": "1h"`)))
 	}
 	for i := range streams {
-		rig.awaitState(fmt.Sprint(i), resources.StateConnected)
+		rig.awaitState(fmt.Sprint(i), control.StateConnected)
 	}
 	s.setHandler(respondWith("1"))
 	if err := pollOnce(rig.startPoller("poll", s.spec(t, ""))); err != nil {
 		t.Fatal(err)
 	}
-	rig.expectState("poll", pull.StateReady, "")
+	rig.expectState("poll", control.StateReady, "")
 }
 
 func TestStreamStates(t *testing.T) {
@@ -334,13 +335,13 @@ func TestStreamStates(t *testing.T) {
 	}
 	const limit = `"connect_limit": {"max_connections": 1}`
 	stop := start("first", limit)
-	rig.awaitState("first", resources.StateConnected)
+	rig.awaitState("first", control.StateConnected)
 	start("second", limit)
-	rig.awaitState("second", resources.StateWaiting)
+	rig.awaitState("second", control.StateWaiting)
 	stop()
-	rig.awaitState("second", resources.StateConnected)
+	rig.awaitState("second", control.StateConnected)
 	start("idle", `"idle_timeout": "10ms"`)
-	rig.awaitState("idle", resources.StateSilent)
+	rig.awaitState("idle", control.StateSilent)
 	start("misspelt", `"transform": "data.a.b"`)
 	rig.awaitMatch("(?s)lost a message: evaluate transform.*", func() string { return fmt.Sprint(rig.state("misspelt").Err) })
 	if err := rig.Check(json.RawMessage(s.spec(t, `, "stream": "sse", "hash_ignore": ["a"]`))); err == nil {
@@ -370,7 +371,7 @@ func TestEndlessJSONLinesAreAStream(t *testing.T) {
 	rig, s := newRig(t), serve(t, keepOpen(respondWith("{\"id\":1}\n\n{\"id\":2}\n{\"id\":1}\n")))
 	rig.startRun(rig.claim("a", s.spec(t, `, "splay": false, "timeout": "1h", "format": "jsonl", "emit": "items", "id": "data.id"`)))
 	rig.awaitOutput(`1={"id":1} 2={"id":2}`)
-	rig.expectState("a", resources.StateConnected, "")
+	rig.expectState("a", control.StateConnected, "")
 }
 
 // Earlier versions stored only event_id of a stream.

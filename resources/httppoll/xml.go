@@ -12,8 +12,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/drm-cluster/drm/internal/base/lazy"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // maxDepth is the deepest nesting of XML elements.

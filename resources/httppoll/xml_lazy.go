@@ -4,8 +4,8 @@ import (
 	"encoding/xml"
 	"maps"
 
-	"github.com/drm-cluster/drm/internal/base/lazy"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
 )
 
 // xmlChildren collects the nodes of an element. Once the element is large, such as the channel of a long feed, each
@@ -55,7 +55,7 @@ func (r *xmlReader) newFormat(depth int) *lazy.Format {
 		return element.value
 	}
 	return &lazy.Format{Document: r.document, Parse: parse, Encode: func(v lazy.Value) []byte {
-		encoded, _ := resources.EncodeJSON(lazy.Open(v)) // it has only text
+		encoded, _ := scan.EncodeJSON(lazy.Open(v)) // it has only text
 		return encoded
 	}}
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/internal/base/lazy"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
 )
 
 // An element of a large document is read as in a small one, also with the namespaces of its parents.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // xmlTexts are documents with the text of their root element.

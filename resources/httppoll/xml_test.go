@@ -11,8 +11,8 @@ import (
 	"testing"
 	"unicode/utf16"
 
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 func parseXML(body, label string) (any, error) {
@@ -81,7 +81,7 @@ var xmlCases = map[string]string{
 func TestXMLStructure(t *testing.T) {
 	for doc, want := range xmlCases {
 		value, err := parseXML(doc, "")
-		got, _ := resources.EncodeJSON(value)
+		got, _ := scan.EncodeJSON(value)
 		if (err != nil) != (want == "") || err == nil && string(got) != `{"r":`+want+`}` {
 			t.Errorf("%s: %s, %v; want %s", doc, got, err, want)
 		}
@@ -160,7 +160,7 @@ func TestOptionsInEveryFormat(t *testing.T) {
 		for body := range strings.SplitSeq(c.bodies, "|") {
 			s.setHandler(respondWith(body))
 			if counts += fmt.Sprint(len(rig.pollData(h))); c.problem == "" {
-				rig.expectState(id, pull.StateReady, "")
+				rig.expectState(id, control.StateReady, "")
 			}
 		}
 		if err := rig.state(id).Err; counts != c.counts || h.store.record.Cursor != c.cursor || !strings.Contains(fmt.Sprint(err), c.problem) {

@@ -10,9 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/redistest"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // gatedStdout is a standard output whose writes can be blocked.
@@ -61,8 +62,8 @@ func TestSlowSinkDrops(t *testing.T) {
 		s.Do("PUBLISH", "o", fmt.Sprint(i))
 		s.Do("PUBLISH", "n", fmt.Sprint(i))
 	}
-	s.WaitFor("drop", func() bool { return n.count.of(n.count.dropped, resources.DropBufferFull) == 8+7 })
-	oldest.awaitError(resources.StateSinkBlocked, "too slow")
+	s.WaitFor("drop", func() bool { return n.count.of(n.count.dropped, metrics.DropBufferFull) == 8+7 })
+	oldest.awaitError(control.StateSinkBlocked, "too slow")
 	v.release()
 	oldest.awaitConnected()
 	oldest.expectData("first")
@@ -93,7 +94,7 @@ func TestSlowSinkBytes(t *testing.T) {
 	for i := range 9 {
 		s.Do("PUBLISH", "c", long(i+1))
 	}
-	s.WaitFor("drop", func() bool { return n.count.of(n.count.dropped, resources.DropBufferFull) == 7 })
+	s.WaitFor("drop", func() bool { return n.count.of(n.count.dropped, metrics.DropBufferFull) == 7 })
 	v.release()
 	h.expectData(long(0))
 	h.expectGap("7 dropped")
@@ -119,7 +120,7 @@ func TestSlowSinkBlocks(t *testing.T) {
 	for i := 1; i < 3; i++ { // one more may be unread at the disconnect, and then falls in the gap
 		s.Do("PUBLISH", "c", fmt.Sprint(i))
 	}
-	own.awaitError(resources.StateSinkBlocked, "on_full")
+	own.awaitError(control.StateSinkBlocked, "on_full")
 	payload := string(bytes.Repeat([]byte("x"), 256<<10))
 	for countSubscribers(s) == 2 { // the kernel's buffers fill first
 		s.Do("PUBLISH", "c", payload)

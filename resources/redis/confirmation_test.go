@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // A subscription that starts while the same channel is being unsubscribed becomes live on its own confirmation, not on

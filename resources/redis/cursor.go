@@ -10,9 +10,9 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/urgency"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 const (
@@ -133,9 +133,9 @@ func (c *cursor) persist(ctx context.Context, force bool) error {
 // A trimmed stream no longer has the entry at the cursor. That alone does not prove a loss, because a short stream may
 // retain only its newest entry. If the server counts added entries, the count shows whether unread ones were removed. A
 // count below the number already read means a different stream, or a replica that had not caught up.
-func (c *cursor) detectGap(s streamInfo) (gap *resources.Gap, from entryID, added int64) {
+func (c *cursor) detectGap(s streamInfo) (gap *sink.Gap, from entryID, added int64) {
 	none := entryID{}
-	g := resources.Gap{From: c.at.time(), To: time.Now()}
+	g := sink.Gap{From: c.at.time(), To: time.Now()}
 	from, added = c.at, s.addedUpTo(c.at)
 	counted := c.added != unknownCount && s.added != unknownCount
 	switch {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/gomodule/redigo/redis"
 
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/redisconn"
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/resources/internal/redisconn"
 )
 
 // entryID is the ID of a stream entry: a timestamp in milliseconds, unless the producer chose the ID, and a sequence
@@ -136,7 +136,7 @@ func parseEntry(reply any) (entry, error) {
 			addField(object, string(name)+"_base64", base64.StdEncoding.EncodeToString(value))
 		}
 	}
-	e.data, err = resources.EncodeJSON(object)
+	e.data, err = scan.EncodeJSON(object)
 	return e, err
 }
 

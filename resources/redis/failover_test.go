@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/redistest"
-	"github.com/drm-cluster/drm/resources"
 )
 
 // After a planned failover, a channel, a stream and a list are read from the new master.
@@ -25,7 +25,7 @@ func TestPlannedFailover(t *testing.T) {
 	g.New.Do("XADD", "s", "1-0", "v", "a")
 	g.New.Do("RPUSH", "l", "b")
 	for _, h := range []*testRun{channel, stream, list} {
-		h.awaitError(resources.StateBackingOff, "the master has changed")
+		h.awaitError(control.StateBackingOff, "the master has changed")
 	}
 	stream.expectEntry("1-0", "a")
 	list.expectData("b")

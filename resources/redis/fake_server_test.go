@@ -12,7 +12,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // stopAndGetComplete stops the run and returns the time up to which it had delivered every message.
@@ -112,35 +113,35 @@ func serveFake(conn net.Conn, answers map[string]string) {
 func TestServerMisbehaves(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ ping, subscribe, state, text string }{
-		"loading":     {"-LOADING Redis is loading the dataset in memory\r\n", "", resources.StateBackingOff, "LOADING Redis is loading the dataset in memory; the server is still loading its data"},
-		"master down": {"-MASTERDOWN Link with MASTER is down\r\n", "", resources.StateBackingOff, "the server is a replica that has lost its master"},
-		"read only":   {"-READONLY You can't write against a read only replica.\r\n", "", resources.StateBackingOff, "use sentinel"},
-		"too many":    {"-ERR max number of clients reached\r\n", "", resources.StateBackingOff, "max number of clients"},
-		"no auth":     {"-NOAUTH Authentication required.\r\n", "", resources.StateAuthFailed, "set password"},
-		"http":        {"HTTP/1.1 400 Bad Request\r\n\r\n", "", resources.StateBackingOff, `it sent "HTTP/1.1 400 Bad Request`},
-		"dumb":        {"", "", resources.StateSilent, "i/o timeout"},
-		"garbage":     {pong, "\x00\xff\r\n", resources.StateBackingOff, "does not speak redis"},
-		"huge array":  {pong, "*99999999999\r\n", resources.StateBackingOff, "elements"},
-		"deep array":  {pong, strings.Repeat("*1\r\n", 100), resources.StateBackingOff, "too deeply nested arrays"},
-		"long line":   {pong, "+" + strings.Repeat("x", 1<<20), resources.StateBackingOff, "line of more than"},
-		"half":        {pong, "*3\r\n$9\r\nsubscr…", resources.StateBackingOff, "EOF"},
+		"loading":     {"-LOADING Redis is loading the dataset in memory\r\n", "", control.StateBackingOff, "LOADING Redis is loading the dataset in memory; the server is still loading its data"},
+		"master down": {"-MASTERDOWN Link with MASTER is down\r\n", "", control.StateBackingOff, "the server is a replica that has lost its master"},
+		"read only":   {"-READONLY You can't write against a read only replica.\r\n", "", control.StateBackingOff, "use sentinel"},
+		"too many":    {"-ERR max number of clients reached\r\n", "", control.StateBackingOff, "max number of clients"},
+		"no auth":     {"-NOAUTH Authentication required.\r\n", "", control.StateAuthFailed, "set password"},
+		"http":        {"HTTP/1.1 400 Bad Request\r\n\r\n", "", control.StateBackingOff, `it sent "HTTP/1.1 400 Bad Request`},
+		"dumb":        {"", "", control.StateSilent, "i/o timeout"},
+		"garbage":     {pong, "\x00\xff\r\n", control.StateBackingOff, "does not speak redis"},
+		"huge array":  {pong, "*99999999999\r\n", control.StateBackingOff, "elements"},
+		"deep array":  {pong, strings.Repeat("*1\r\n", 100), control.StateBackingOff, "too deeply nested arrays"},
+		"long line":   {pong, "+" + strings.Repeat("x", 1<<20), control.StateBackingOff, "line of more than"},
+		"half":        {pong, "*3\r\n$9\r\nsubscr…", control.StateBackingOff, "EOF"},
 		"half gigabyte announced": {
-			pong, confirmed + "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$536870912\r\n…", resources.StateBackingOff, "EOF",
+			pong, confirmed + "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$536870912\r\n…", control.StateBackingOff, "EOF",
 		},
-		"unasked":      {pong, confirmed + confirmed, resources.StateBackingOff, "unexpected reply"},
-		"misplaced":    {pong, strings.Replace(confirmed, "\nc\r", "\nd\r", 1), resources.StateBackingOff, "unexpected reply"},
-		"error later":  {pong, confirmed + "-ERR no\r\n", resources.StateBackingOff, "ERR no"},
-		"empty array":  {pong, "*0\r\n", resources.StateBackingOff, "unexpected reply"},
-		"cluster down": {pong, "-CLUSTERDOWN Hash slot not served\r\n", resources.StateBackingOff, "Hash slot not served"},
+		"unasked":      {pong, confirmed + confirmed, control.StateBackingOff, "unexpected reply"},
+		"misplaced":    {pong, strings.Replace(confirmed, "\nc\r", "\nd\r", 1), control.StateBackingOff, "unexpected reply"},
+		"error later":  {pong, confirmed + "-ERR no\r\n", control.StateBackingOff, "ERR no"},
+		"empty array":  {pong, "*0\r\n", control.StateBackingOff, "unexpected reply"},
+		"cluster down": {pong, "-CLUSTERDOWN Hash slot not served\r\n", control.StateBackingOff, "Hash slot not served"},
 		"moved nowhere": {
-			pong, "-MOVED 1 nowhere\r\n", resources.StateBackingOff, "MOVED 1 nowhere",
+			pong, "-MOVED 1 nowhere\r\n", control.StateBackingOff, "MOVED 1 nowhere",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			addr := startFakeServer(t, map[string]string{"PING": c.ping, "SUBSCRIBE": c.subscribe})
 			n, timeout := newNode(t, nil), "5m"
-			if c.state == resources.StateSilent {
+			if c.state == control.StateSilent {
 				timeout = "200ms"
 			}
 			h := n.hold("x", `{"url": "redis://`+addr+`", "channels": ["c"], "ping": {"interval": "200ms", "timeout": "`+timeout+`"},
@@ -163,8 +164,8 @@ func TestRedirectLoopBacksOff(t *testing.T) {
 	answers["SSUBSCRIBE"] = "-MOVED 7 :" + port + "\r\n"
 	n := newNode(t, nil)
 	h := n.hold("x", `{"url": "redis://`+addr+`", "mode": "sharded", "channels": ["c"], "reconnect": {"initial": "1m", "max": "1m"}}`)
-	h.awaitError(resources.StateBackingOff, "MOVED 7")
-	if got := n.count.of(n.count.connects, resources.ConnectOK); got > maxRedirects+1 {
+	h.awaitError(control.StateBackingOff, "MOVED 7")
+	if got := n.count.of(n.count.connects, metrics.ConnectOK); got > maxRedirects+1 {
 		t.Errorf("%d connections were made", got)
 	}
 }

@@ -8,9 +8,10 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/expr"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // feed is the state of one redis resource during one run.
@@ -31,7 +32,7 @@ type feed struct {
 	refusal    cluster.Condition // of the most recently refused subscriptions
 	subCounts  [numSubStates]int // number of subscriptions in each state
 	liveSince  time.Time         // since when all subscriptions are live
-	pendingGap resources.Gap     // ended, but not yet queued; none if Reason is empty
+	pendingGap sink.Gap          // ended, but not yet queued; none if Reason is empty
 
 	completeUntil *time.Time // argument for Feed.CloseBuffer; nil for streams and lists
 }
@@ -97,7 +98,7 @@ func (f *feed) queueItem(i item) {
 	env, endTurn := exprEnv{}, func() {}
 	if f.spec.NeedsData() {
 		endTurn = f.out.AwaitParsing(i.data)
-		env = exprEnv{Channel: i.channel, Pattern: i.pattern, ID: i.id, Time: time.Now(), Data: expr.ParseData(i.data, f.spec.members)}
+		env = exprEnv{Channel: i.channel, Pattern: i.pattern, ID: i.id, Time: time.Now(), Data: expr.ParseMembers(i.data, f.spec.members)}
 	}
 	var items [1]pipeline.Item // enough for most messages
 	whole := pipeline.Item{ID: i.id, Type: "drm.redis.message", Subject: i.channel, Data: i.data, Since: i.since}
@@ -110,5 +111,5 @@ func (f *feed) queueItem(i item) {
 func (f *feed) dropTooLong(i item, note string) {
 	f.out.CountMessage()
 	f.out.RecordMessage(time.Now(), i.channel, i.data)
-	f.out.Drop(resources.DropTooBig, fmt.Errorf("a message was longer than %d bytes (max_payload)%s", f.spec.MaxPayload, note), i.since)
+	f.out.Drop(metrics.DropTooBig, fmt.Errorf("a message was longer than %d bytes (max_payload)%s", f.spec.MaxPayload, note), i.since)
 }

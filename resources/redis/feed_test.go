@@ -11,9 +11,10 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/internal/testing/redistest"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // The resource connects to a server that was down at the start, and reconnects after it is killed and restarted. The
@@ -24,14 +25,14 @@ func TestServerDownAndKilled(t *testing.T) {
 	s.Kill()
 	n := newNode(t, nil)
 	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], `+fastReconnect+`}`)
-	h.awaitError(resources.StateBackingOff, "refused")
+	h.awaitError(control.StateBackingOff, "refused")
 	s.Restart()
 	h.awaitConnected()
 	s.Do("PUBLISH", "c", "1")
 	h.expectData("1")
 	before := time.Now()
 	s.Kill()
-	h.awaitError(resources.StateBackingOff, "connection lost")
+	h.awaitError(control.StateBackingOff, "connection lost")
 	down := time.Now()
 	s.Restart()
 	h.awaitConnected()
@@ -60,7 +61,7 @@ func TestClientKill(t *testing.T) {
 	for i := range 3 {
 		s.Do("CLIENT", "KILL", "TYPE", "pubsub")
 		for _, h := range []*testRun{a, b, quiet} {
-			h.awaitState(resources.StateBackingOff)
+			h.awaitState(control.StateBackingOff)
 			h.awaitConnected()
 		}
 		s.Do("PUBLISH", "c", fmt.Sprint(i))
@@ -81,12 +82,12 @@ func TestSilence(t *testing.T) {
 	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], "ping": {"interval": "200ms", "timeout": "300ms"}, "dial_timeout": "500ms", `+fastReconnect+`}`).awaitConnected()
 	s.Stop()
 	defer s.Cont() // after a failure, the run could not unsubscribe from a stopped server
-	h.awaitState(resources.StateSilent)
+	h.awaitState(control.StateSilent)
 	s.Cont()
 	h.awaitConnected()
 	h.expectGap("i/o timeout")
 	s.Do("CLIENT", "PAUSE", "3000", "ALL") // clients stay connected but get no replies
-	h.awaitState(resources.StateSilent)
+	h.awaitState(control.StateSilent)
 	s.Do("CLIENT", "UNPAUSE")
 	h.awaitConnected()
 	h.expectGap("i/o timeout")
@@ -105,7 +106,7 @@ func TestQuiet(t *testing.T) {
 		return len(count) > 1 // at least ten
 	}
 	s.WaitFor("answer pings", calls)
-	if got := n.count.of(n.count.connects, resources.ConnectOK); got != 1 {
+	if got := n.count.of(n.count.connects, metrics.ConnectOK); got != 1 {
 		t.Errorf("%d connections were made, want 1", got)
 	}
 	s.Do("PUBLISH", "c", "1")
@@ -149,14 +150,14 @@ func TestWrongPassword(t *testing.T) {
 		all = append(all, n.hold(fmt.Sprint(i), `{"url": "`+s.URL()+`", "password": "wrong", "channels": ["c"], `+fastReconnect+`}`))
 	}
 	for _, h := range all {
-		c := h.awaitState(resources.StateAuthFailed)
+		c := h.awaitState(control.StateAuthFailed)
 		if wait := time.Until(c.NextTry); c.Err == nil || !strings.Contains(c.Err.Error(), "WRONGPASS") || wait > 10*time.Second {
 			t.Errorf("%s: %v, next try in %s", h.id, c.Err, wait)
 		}
 	}
 	none := n.hold("none", `{"url": "`+s.URL()+`", "channels": ["c"], `+fastReconnect+`}`)
-	none.awaitError(resources.StateAuthFailed, "NOAUTH Authentication required.; set password")
-	if got := n.count.of(n.count.connects, resources.ConnectAuth); got < 2 || got > 10 {
+	none.awaitError(control.StateAuthFailed, "NOAUTH Authentication required.; set password")
+	if got := n.count.of(n.count.connects, metrics.ConnectAuth); got < 2 || got > 10 {
 		t.Errorf("%d attempts to log in, want 2", got)
 	}
 }
@@ -224,13 +225,13 @@ func TestStopReportsMissingMessages(t *testing.T) {
 	}
 	v.release()
 	s.Kill()
-	cut.awaitState(resources.StateBackingOff)
+	cut.awaitState(control.StateBackingOff)
 	down := time.Now()
 	if until := cut.stopAndGetComplete(); until.Before(begun) || until.After(down) {
 		t.Errorf("complete until %s; the connection was lost between %s and %s", until, begun, down)
 	}
 	never := n.hold("never", spec)
-	never.awaitState(resources.StateBackingOff)
+	never.awaitState(control.StateBackingOff)
 	if until := never.stopAndGetComplete(); !until.IsZero() {
 		t.Errorf("complete until %s, though there never was a connection", until)
 	}

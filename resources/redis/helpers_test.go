@@ -13,14 +13,16 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/leaktest"
 	"github.com/drm-cluster/drm/internal/testing/long"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/natsconn"
-	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/resources/redisconn"
-	"github.com/drm-cluster/drm/sink"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/natsconn"
+	"github.com/drm-cluster/drm/resources/internal/redisconn"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // testTimeout is how long a test waits for something that should happen immediately.
@@ -30,7 +32,7 @@ var testTimeout = long.Timeout()
 func TestMain(m *testing.M) {
 	long.SetParallelism(8)
 	timeouts.Stretch(timeouts.OfFeeds...)
-	os.Exit(leaktest.Run(m, "resources/redis"))
+	os.Exit(leaktest.Run(m))
 }
 
 // node runs resources with shared dependencies, as a drm node does.
@@ -59,9 +61,9 @@ func (w writerFunc) Write(b []byte) (int, error) {
 }
 
 func (n *node) newRunner(book *state.Book, stdout writerFunc) *Runner {
-	egressGuard := &resources.Guard{AllowLoopback: true}
+	egressGuard := &egress.Guard{AllowLoopback: true}
 	dialer := redisconn.NewDialer(egressGuard)
-	sinks := sink.NewSet(sink.Options{Stdout: stdout, Clients: post.NewClients(egressGuard), Redis: dialer, NATS: natsconn.New(natsconn.Options{Guard: egressGuard})})
+	sinks := sink.NewSet(sink.Options{Stdout: stdout, Clients: httpclient.NewClients(egressGuard), Redis: dialer, NATS: natsconn.New(natsconn.Options{Guard: egressGuard})})
 	n.t.Cleanup(func() {
 		if err := sinks.Close(context.Background()); err != nil {
 			n.t.Error(err)
@@ -159,7 +161,7 @@ func (h *testRun) awaitState(state string) cluster.Condition {
 // awaitConnected waits until the resource is connected, and returns h.
 func (h *testRun) awaitConnected() *testRun {
 	h.t.Helper()
-	h.awaitState(resources.StateConnected)
+	h.awaitState(control.StateConnected)
 	return h
 }
 
@@ -194,7 +196,7 @@ func (h *testRun) expectGap(reason string) (from, to time.Time) {
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	var g resources.Gap
+	var g sink.Gap
 	if err := json.Unmarshal(raw, &g); err != nil || e["type"] != "drm.redis.gap" || !strings.Contains(g.Reason, reason) {
 		h.t.Fatalf("%s: got %v (%v), want a gap that says %q", h.id, e, err, reason)
 	}
@@ -227,8 +229,8 @@ func newCounts() *counts {
 	return &counts{connections: map[string]int{}, connects: map[string]int{}, dropped: map[string]int{}}
 }
 
-func (c *counts) meter() resources.Meter {
-	return resources.Meter{
+func (c *counts) meter() metrics.Meter {
+	return metrics.Meter{
 		Connections: func(_, state string, n int) { c.add(c.connections, state, n) },
 		Connects:    func(_, result string) { c.add(c.connects, result, 1) },
 		Dropped:     func(_, reason string, n int) { c.add(c.dropped, reason, n) },

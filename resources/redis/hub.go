@@ -12,10 +12,11 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/internal/feed/secrets"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/redisconn"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/specs/secrets"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/redisconn"
 )
 
 // hubKey identifies a hub. Resources with equal keys share a connection. It contains secrets and must not be printed.
@@ -24,8 +25,8 @@ type hubKey struct {
 	addr        string // a cluster member named by a redirect; empty for the server in place
 	dialTimeout cluster.Duration
 	ping        pingSpec
-	reconnect   resources.Reconnect
-	limit       resources.ConnectLimit
+	reconnect   pacing.Reconnect
+	limit       pacing.ConnectLimit
 	owner       *feed // the only user if share_connection is false; otherwise nil
 }
 
@@ -71,7 +72,7 @@ func (f *feed) newHub(key hubKey) *hub {
 	h := &hub{
 		Runner: f.Runner, hubKey: key, target: f.spec.Target, secrets: f.out.Tokens.Secrets, stop: stop, done: make(chan struct{}),
 		topics: map[topic][]*subscription{}, live: map[topic]bool{},
-		condition: cluster.Condition{State: resources.StateConnecting},
+		condition: cluster.Condition{State: control.StateConnecting},
 	}
 	h.connector = pipeline.Connector{
 		Kind: &f.kind, Key: cluster.Key{Kind: Kind}, Reporter: h, Gauge: pipeline.NewGauge(&f.kind.Meter, Kind),
@@ -204,7 +205,7 @@ func (h *hub) Log(level slog.Level, message string, args ...any) {
 // Show implements pipeline.Reporter. It reports a lost connection to all current and future subscriptions. Each counts
 // as connected only when the server has confirmed it.
 func (h *hub) Show(c cluster.Condition) {
-	if c.State == resources.StateConnected {
+	if c.State == control.StateConnected {
 		return
 	}
 	h.mu.Lock()

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // A cluster forwards ordinary messages to all members, but each member announces only the events of its own keys. So a
@@ -83,13 +83,13 @@ func (s *subscription) takesChannel(channel, addr string) bool {
 func (s *subscription) markMasterFailed(cause error) {
 	s.warning = fmt.Errorf("key events of the Redis Cluster's master %s may be missing: %w", s.master, cause)
 	if s.gap.Reason == "" {
-		s.gap = resources.Gap{From: s.feed.keyEvents.startedAt, Reason: cause.Error()}
+		s.gap = sink.Gap{From: s.feed.keyEvents.startedAt, Reason: cause.Error()}
 	}
 }
 
 // startKeyEvents adds the subscriptions on the masters, with the gap before the run, if the resource may receive key
 // events. It returns the channel that tells when to call followMasters, or nil.
-func (f *feed) startKeyEvents(before *resources.Gap) <-chan time.Time {
+func (f *feed) startKeyEvents(before *sink.Gap) <-chan time.Time {
 	var topics []topic
 	for _, s := range f.subs {
 		if s.mayCarryKeyEvents() {
@@ -101,7 +101,7 @@ func (f *feed) startKeyEvents(before *resources.Gap) <-chan time.Time {
 	}
 	f.keyEvents = &keyEvents{topics: topics, startedAt: time.Now()}
 	if before == nil {
-		before = &resources.Gap{}
+		before = &sink.Gap{}
 	}
 	f.updateMasters(*before)
 	return time.Tick(mastersPollInterval)
@@ -117,12 +117,12 @@ func (f *feed) followMasters() {
 		return
 	}
 	k := f.keyEvents
-	f.updateMasters(resources.Gap{From: times.Later(k.startedAt, k.knownAt.Add(-failoverLag)), Reason: errMastersChanged.Error()})
+	f.updateMasters(sink.Gap{From: times.Later(k.startedAt, k.knownAt.Add(-failoverLag)), Reason: errMastersChanged.Error()})
 }
 
 // updateMasters adds subscriptions that begin with gap for new masters, and ends those of former masters. If the
 // masters are unknown, it keeps all subscriptions and reports the reason.
-func (f *feed) updateMasters(gap resources.Gap) {
+func (f *feed) updateMasters(gap sink.Gap) {
 	k, askedAt := f.keyEvents, time.Now()
 	masters, err := f.dialer.Masters(f.ctx, &f.spec.Target)
 	if f.ctx.Err() != nil {

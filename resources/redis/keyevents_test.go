@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/ports"
 	"github.com/drm-cluster/drm/internal/testing/redistest"
-	"github.com/drm-cluster/drm/resources"
 )
 
 // Key events come from every master, and they and ordinary messages arrive once each.
@@ -63,7 +63,7 @@ func TestKeyEventsWithoutPermission(t *testing.T) {
 	first, _ := redistest.StartCluster(t, "--notify-keyspace-events", "E$")
 	first.Do("ACL", "SETUSER", "me", "on", ">hush", "&*", "+@pubsub", "+ping")
 	h := newNode(t, nil).hold("x", `{"url": "redis://me@`+first.Addr+`", "password": "hush", "channels": ["__keyevent@0__:set"]}`)
-	h.awaitError(resources.StateConnected, "key events of a Redis Cluster may be missing")
+	h.awaitError(control.StateConnected, "key events of a Redis Cluster may be missing")
 	first.Do("SET", "bar", "")
 	h.expectData("bar")
 }
@@ -81,14 +81,14 @@ func TestKeyEventsWithAnUnreachableMaster(t *testing.T) {
 		// The cluster may still be passing on a message that was published at the other member.
 		filter := `"filter": "channel == '` + key + `' || channel startsWith '__'", `
 		h := newNode(t, nil).hold("x", `{"url": "`+member.URL()+`", "mode": "pattern", "patterns": ["*"], `+filter+fastReconnect+`}`)
-		h.awaitError(resources.StateConnected, "key events of the Redis Cluster's master "+closed)
+		h.awaitError(control.StateConnected, "key events of the Redis Cluster's master "+closed)
 		for range 2 { // a duplicate would precede the next message on its connection
 			member.Do("SET", key, "")
 			h.expectData(key)
 			member.Do("PUBLISH", key, "plain")
 			h.expectData("plain")
 		}
-		if c := receive(t, h.conditions, "no retry"); c.State != resources.StateConnected {
+		if c := receive(t, h.conditions, "no retry"); c.State != control.StateConnected {
 			t.Errorf("the state during a retry is %s, want connected", c.State)
 		}
 		h.stop()

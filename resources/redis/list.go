@@ -13,7 +13,8 @@ import (
 
 	"github.com/gomodule/redigo/redis"
 
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/fence"
 )
 
 // listReader consumes a list that other programs fill.
@@ -52,7 +53,7 @@ type queuedElement struct {
 func (f *feed) runList() error {
 	writeCtx, cancel := f.shutdownContext()
 	defer cancel()
-	f.out.ShowTrying(resources.StateConnecting, nil)
+	f.out.ShowTrying(control.StateConnecting, nil)
 	list := f.spec.List
 	r := &listReader{
 		feed: f, key: list.Key, from: strings.ToUpper(list.From),
@@ -81,7 +82,7 @@ func processingKey(key, id string) string {
 func (r *listReader) run() error {
 	for r.ctx.Err() == nil {
 		if !r.hasSettled() && (len(r.queued) >= maxQueued || r.queuedBytes >= 4*int(r.spec.Buffer.MaxBytes)) {
-			_ = resources.Wait(r.ctx, pollInterval) // the loop checks the context
+			_ = fence.Wait(r.ctx, pollInterval) // the loop checks the context
 			continue
 		}
 		if err := r.fillProcessing(); err != nil {
@@ -100,7 +101,7 @@ func (r *listReader) run() error {
 		}
 		r.out.Linger(len(elements))
 	}
-	return resources.Cause(r.ctx)
+	return fence.Cause(r.ctx)
 }
 
 // pollInterval is how often a list is checked while BLMOVE can't be used.
@@ -121,12 +122,12 @@ func (r *listReader) fillProcessing() error {
 	if taken+available == 0 {
 		r.emptyAt = asked
 		if len(r.queued) > 0 { // a blocked connection could neither remove them when they are settled, nor requeue them
-			return resources.Wait(r.ctx, pollInterval)
+			return fence.Wait(r.ctx, pollInterval)
 		}
 		defer context.AfterFunc(r.ctx, func() { _ = r.conn.Close() })()
 		_, err := r.conn.do("BLMOVE", r.key, r.processing, r.from, "RIGHT", time.Duration(r.spec.List.Block).Seconds())
 		if isOutOfMemory(err) {
-			return resources.Wait(r.ctx, pollInterval)
+			return fence.Wait(r.ctx, pollInterval)
 		}
 		return err
 	}
@@ -141,7 +142,7 @@ func (r *listReader) fillProcessing() error {
 		return err // elements in processing come first
 	}
 	if len(r.queued) > 0 {
-		return resources.Wait(r.ctx, pollInterval)
+		return fence.Wait(r.ctx, pollInterval)
 	}
 	return r.deliverInPlace()
 }
@@ -311,7 +312,7 @@ func (r *listReader) execWatched(commands ...[]any) error {
 // doAll pipelines commands and returns their replies and their joined errors. It sends nothing once trust has ended,
 // because the lists may belong to another holder by then.
 func (r *listReader) doAll(commands ...[]any) (replies []any, err error) {
-	if err := resources.Cause(r.claim.Held); err != nil {
+	if err := fence.Cause(r.claim.Held); err != nil {
 		return nil, err
 	}
 	if err := r.conn.send(commands...); err != nil {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/gomodule/redigo/redis"
 
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/redisconn"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/redisconn"
 )
 
 // A server at maxmemory refuses LMOVE, BLMOVE and every command in a transaction, although draining the list would free
@@ -82,7 +82,7 @@ func (r *listReader) deliverInPlace() error {
 	}
 	r.queueItem(item{channel: r.key, data: elements[0], since: r.emptyAt})
 	for err = r.out.Flush(); err == nil && !r.out.IsSettled(r.out.Position()); {
-		err = resources.Wait(r.ctx, pollInterval) // the sink rejects it, and no later element can be taken
+		err = fence.Wait(r.ctx, pollInterval) // the sink rejects it, and no later element can be taken
 	}
 	if err != nil {
 		return err

@@ -12,9 +12,10 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/clocked"
 	"github.com/drm-cluster/drm/internal/testing/redistest"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // runList runs a resource in mode list.
@@ -128,7 +129,7 @@ func TestListOfLongElements(t *testing.T) {
 	h.expectData(strings.Repeat("y", 9000))
 	h.expectData("4")
 	awaitList(s, "mine:too_long", long)
-	if got := n.count.of(n.count.dropped, resources.DropTooBig); got != 1 {
+	if got := n.count.of(n.count.dropped, metrics.DropTooBig); got != 1 {
 		t.Errorf("%d dropped as too big, want 1", got)
 	}
 }
@@ -237,7 +238,7 @@ func TestFullServerNamesMissingPermissions(t *testing.T) {
 	s.Do("ACL", "SETUSER", "default", "-eval", "-lrem")
 	exhaustMemory(s)
 	n := newNode(t, nil)
-	runList(n, s, `"key": "jobs"`, "").awaitError(resources.StateBackingOff, "allow the user EVAL and LREM")
+	runList(n, s, `"key": "jobs"`, "").awaitError(control.StateBackingOff, "allow the user EVAL and LREM")
 	if len(n.linesOf("drm/redis/q")) > 0 {
 		t.Error("an element was delivered that can't be removed")
 	}

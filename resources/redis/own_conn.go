@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/redisconn"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/redisconn"
 )
 
 // ownConn is the unshared connection of a stream or list resource to the server that has its key.
@@ -73,7 +73,7 @@ type redirect struct {
 func (f *feed) keepConnected(connCtx context.Context, use func(*ownConn) error) error {
 	return f.connector.Run(f.ctx, func() *pipeline.Failure {
 		cause, to := f.connectOnce(connCtx, redirect{}, use)
-		for redirects := 0; to.addr != "" && redirects < maxRedirects && resources.Cause(f.ctx) == nil; redirects++ {
+		for redirects := 0; to.addr != "" && redirects < maxRedirects && fence.Cause(f.ctx) == nil; redirects++ {
 			cause, to = f.connectOnce(connCtx, to, use)
 		}
 		if errors.Is(cause, state.ErrFenced) || errors.Is(cause, state.ErrUnsettled) {

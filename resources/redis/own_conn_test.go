@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/wait"
-	"github.com/drm-cluster/drm/resources"
 )
 
 // steppedContext is a context whose end reaches its dependents only when the test says so. An ordinary context notifies
@@ -71,7 +71,7 @@ func TestStopIsNoLostConnection(t *testing.T) {
 			ctx.notifyNewest() // closes the connection
 			wait.Until(t, "the end of the run, or a failure", func() bool {
 				for len(h.conditions) > 0 {
-					if c := <-h.conditions; c.State == resources.StateBackingOff {
+					if c := <-h.conditions; c.State == control.StateBackingOff {
 						t.Errorf("want no failure for a stop, got %s: %v", c.State, c.Err)
 					}
 				}

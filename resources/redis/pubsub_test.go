@@ -14,8 +14,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/redistest"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // fastReconnect is a spec field that makes retries quick.
@@ -80,8 +81,8 @@ func TestExpressions(t *testing.T) {
 	}
 	h.expectGap("evaluate filter")
 	h.expectData("map[of:p.* p:22]")
-	h.awaitError(resources.StateConnected, "lost a message: evaluate filter")
-	if got := n.count.of(n.count.dropped, resources.DropExpression); got != 1 {
+	h.awaitError(control.StateConnected, "lost a message: evaluate filter")
+	if got := n.count.of(n.count.dropped, metrics.DropExpression); got != 1 {
 		t.Errorf("%d dropped by an expression, want 1", got)
 	}
 	text := n.hold("text", `{"url": "`+s.URL()+`", "channels": ["c"], "transform": "upper(data)"}`).awaitConnected()
@@ -151,14 +152,14 @@ func TestTooBig(t *testing.T) {
 	small.expectData("z")
 	big.expectData(strings.Repeat("y", 2<<20))
 	big.expectData("z")
-	if got := n.count.of(n.count.dropped, resources.DropTooBig); got != 3 {
+	if got := n.count.of(n.count.dropped, metrics.DropTooBig); got != 3 {
 		t.Errorf("%d dropped as too big, want 3", got)
 	}
-	if got := n.count.of(n.count.connects, resources.ConnectOK); got != 1 {
+	if got := n.count.of(n.count.connects, metrics.ConnectOK); got != 1 {
 		t.Errorf("%d connections were made, want 1", got)
 	}
 	s.Do("CLIENT", "KILL", "TYPE", "pubsub")
-	big.awaitState(resources.StateBackingOff)
+	big.awaitState(control.StateBackingOff)
 	big.awaitConnected()
 	s.Do("PUBLISH", "c", strings.Repeat("y", 2<<20))
 	big.expectData(strings.Repeat("y", 2<<20))
@@ -174,14 +175,14 @@ func TestOneChannelIsForbidden(t *testing.T) {
 	spec := `{"url": "redis://me@` + s.Addr + `", "password": "hush", "reconnect": {"on_auth_failure": "1s"}, "channels": ["%s"]}`
 	open := n.hold("open", fmt.Sprintf(spec, "open")).awaitConnected()
 	closed := n.hold("closed", fmt.Sprintf(spec, "closed"))
-	closed.awaitError(resources.StateAuthFailed, "NOPERM this user has no permissions to access one of the channels")
+	closed.awaitError(control.StateAuthFailed, "NOPERM this user has no permissions to access one of the channels")
 	s.Do("PUBLISH", "open", "1")
 	open.expectData("1")
 	s.Do("ACL", "SETUSER", "me", "&closed") // does not close any connection
 	closed.awaitConnected()
 	s.Do("PUBLISH", "closed", "2")
 	closed.expectData("2")
-	if got := n.count.of(n.count.connects, resources.ConnectOK); got != 1 {
+	if got := n.count.of(n.count.connects, metrics.ConnectOK); got != 1 {
 		t.Errorf("%d connections were made, want 1", got)
 	}
 }
@@ -201,7 +202,7 @@ func TestManyShareOneConnection(t *testing.T) {
 			Key: cluster.Key{Kind: Kind, ID: fmt.Sprint(i)}, Epoch: 77, Held: ctx, Change: cluster.ChangeNew,
 			Spec: json.RawMessage(fmt.Sprintf(`{"url": "%s", "channels": ["c%d", "all"], "emit_gaps": false, %s}`, s.URL(), i, fastReconnect)),
 			Report: func(c cluster.Condition) {
-				if c.State == resources.StateConnected {
+				if c.State == control.StateConnected {
 					connected <- struct{}{}
 				}
 			},
@@ -232,7 +233,7 @@ func TestManyShareOneConnection(t *testing.T) {
 			s.Do("CLIENT", "KILL", "TYPE", "pubsub")
 		}
 	}
-	if got := n.count.of(n.count.connects, resources.ConnectOK); got != 2 {
+	if got := n.count.of(n.count.connects, metrics.ConnectOK); got != 2 {
 		t.Errorf("%d connections were made, want 2", got)
 	}
 }
@@ -253,14 +254,14 @@ func TestGapBesideForbidden(t *testing.T) {
 	s.Do("ACL", "SETUSER", "me", "on", ">hush", "~*", "resetchannels", "&open", "+@all")
 	n := newNode(t, nil)
 	h := n.hold("x", `{"url": "redis://me@`+s.Addr+`", "password": "hush", "channels": ["open", "closed"], `+fastReconnect+`}`)
-	if c := h.awaitState(resources.StateAuthFailed); c.Attempts != 0 || !c.NextTry.IsZero() {
+	if c := h.awaitState(control.StateAuthFailed); c.Attempts != 0 || !c.NextTry.IsZero() {
 		t.Errorf("got %+v, want no Attempts and no NextTry, which would move the feed and delay its next holder", c)
 	}
 	publishUntilReceived(s, "PUBLISH", "open", "1")
 	h.expectData("1")
 	s.Do("CLIENT", "KILL", "TYPE", "pubsub")
-	h.awaitState(resources.StateBackingOff)
-	h.awaitState(resources.StateAuthFailed)
+	h.awaitState(control.StateBackingOff)
+	h.awaitState(control.StateAuthFailed)
 	publishUntilReceived(s, "PUBLISH", "open", "2")
 	h.expectGap("connection lost")
 	h.expectData("2")
@@ -276,7 +277,7 @@ func TestMovedBesideForbidden(t *testing.T) {
 	name, slot := nameOnSecondNode(t, first, "good")
 	n := newNode(t, nil)
 	h := n.hold("x", `{"url": "redis://me@`+second.Addr+`", "password": "hush", "mode": "sharded", "channels": ["`+name+`", "bad"], `+fastReconnect+`}`)
-	h.awaitState(resources.StateAuthFailed)
+	h.awaitState(control.StateAuthFailed)
 	publishUntilReceived(second, "SPUBLISH", name, "1")
 	redistest.MoveSlot(slot, second, first)()
 	publishUntilReceived(first, "SPUBLISH", name, "2")

@@ -11,7 +11,7 @@
 //
 // Lists are described in list.go. Package pipeline shapes and delivers the messages, and decides when to reconnect.
 //
-// A resource reports these states of package resources: waiting, connecting, connected, sink_blocked, backing_off,
+// A resource reports these states of package control: waiting, connecting, connected, sink_blocked, backing_off,
 // silent and auth_failed.
 //
 // Guarantees:
@@ -37,14 +37,15 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/base/pool"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/redisconn"
-	"github.com/drm-cluster/drm/sink"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/pool"
+	"github.com/drm-cluster/drm/resources/internal/redisconn"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Kind is the name of this kind in resource keys.
@@ -53,10 +54,10 @@ const Kind = "redis"
 // Options holds the dependencies that all redis resources of a node share. Sinks and Book are required.
 type Options struct {
 	Sinks   *sink.Set
-	Book    *state.Book        // stores the stream cursors
-	Dialer  *redisconn.Dialer  // if nil, created with the strictest egress guard
-	Budgets *resources.Budgets // if nil, the budgets of a single-node cluster
-	Meter   resources.Meter
+	Book    *state.Book       // stores the stream cursors
+	Dialer  *redisconn.Dialer // if nil, created with the strictest egress guard
+	Budgets *pacing.Budgets   // if nil, the budgets of a single-node cluster
+	Meter   metrics.Meter
 	Log     *slog.Logger // nil disables logging
 
 	Notices *notice.Notifier // if nil, the notify field has no effect
@@ -79,7 +80,7 @@ func New(o Options) *Runner {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
 	if o.Budgets == nil {
-		o.Budgets = resources.NewBudgets(func() int { return 1 }, o.Meter)
+		o.Budgets = pacing.NewBudgets(func() int { return 1 }, o.Meter)
 	}
 	return &Runner{
 		kind:   pipeline.Kind{Sinks: o.Sinks, Book: o.Book, Budgets: o.Budgets, Meter: o.Meter, Log: o.Log, Notices: o.Notices},
@@ -94,7 +95,7 @@ func (r *Runner) Check(raw json.RawMessage) error {
 }
 
 // Opens implements cluster.Opener. A run is open once it is connected.
-func (r *Runner) Opens(state string) bool { return resources.IsOpen(state) }
+func (r *Runner) Opens(state string) bool { return control.IsOpen(state) }
 
 // Run implements cluster.Runner. It reads the channels, stream or list until ctx ends. It returns a permanent error if
 // the spec is invalid. Errors of the server or the sink are reported and retried.
@@ -120,7 +121,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 
 // runConnection waits until connectLimit and the server admit a connection to t, calls dial, and passes the connection
 // to use. It counts the attempt, closes the connection, and returns why that has ended or could not be made.
-func runConnection(ctx context.Context, c *pipeline.Connector, t *redisconn.Target, connectLimit resources.ConnectLimit,
+func runConnection(ctx context.Context, c *pipeline.Connector, t *redisconn.Target, connectLimit pacing.ConnectLimit,
 	dial func(context.Context) (*redisconn.Conn, error), use func(*redisconn.Conn) error,
 ) *pipeline.Failure {
 	server := t.String()

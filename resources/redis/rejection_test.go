@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/redistest"
-	"github.com/drm-cluster/drm/resources"
 )
 
 // pickyReceiver is an HTTP receiver that rejects the data "bad", and everything once it is broken. A test
@@ -58,7 +58,7 @@ func TestListWaitsForARejectingSink(t *testing.T) {
 	r.broken.Store(true)
 	s.Do("RPUSH", "jobs", "1", "2", "3")
 	h := runList(n, s, `"key": "jobs", "count": 1`, r.field)
-	h.awaitError(resources.StateSinkBlocked, "400 Bad Request: no client certificate")
+	h.awaitError(control.StateSinkBlocked, "400 Bad Request: no client certificate")
 	awaitList(s, "{jobs}:drm:q", "1", "2", "3")
 	h.stop()
 	awaitList(s, "jobs", "1", "2", "3")
@@ -78,7 +78,7 @@ func TestListChangesWhileAnElementWaits(t *testing.T) {
 	t.Parallel()
 	s, n, r := redistest.Start(t), newNode(t, nil), newPickyReceiver(t)
 	s.Do("RPUSH", "jobs", "bad")
-	runList(n, s, `"key": "jobs"`, r.field).awaitState(resources.StateSinkBlocked)
+	runList(n, s, `"key": "jobs"`, r.field).awaitState(control.StateSinkBlocked)
 	s.Do("LSET", "{jobs}:drm:q", 0, "other")
 	s.Do("RPUSH", "jobs", "1")
 	r.expect(t, "1", "gap", "other")
@@ -95,7 +95,7 @@ func TestStreamWaitsForARejectingSink(t *testing.T) {
 	w.awaitCursor("1-0") // the last write of a run may be too late on a busy machine
 	r.broken.Store(true)
 	w.add("2-0", "b")
-	h.awaitState(resources.StateSinkBlocked)
+	h.awaitState(control.StateSinkBlocked)
 	h.stop()
 
 	r = newPickyReceiver(t)

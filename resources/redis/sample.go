@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/drm-cluster/drm/internal/feed/sample"
-	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/resources/internal/sample"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 func init() { sample.Register(Kind, runSample) }

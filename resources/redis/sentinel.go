@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/resources/redisconn"
+	"github.com/drm-cluster/drm/resources/internal/redisconn"
 )
 
 // failoverLag is how long a server may have been a master before drm can learn of it. A lagging sentinel names the old

@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/redisconn"
-	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/redisconn"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Values of mode, which selects the source of messages.
@@ -41,12 +42,12 @@ type spec struct {
 	EmitGaps bool      `json:"emit_gaps"`
 	Sink     sink.Spec `json:"sink"`
 
-	ShareConnection bool                   `json:"share_connection"`
-	Ping            pingSpec               `json:"ping"`
-	Reconnect       resources.Reconnect    `json:"reconnect"`
-	ConnectLimit    resources.ConnectLimit `json:"connect_limit"`
+	ShareConnection bool                `json:"share_connection"`
+	Ping            pingSpec            `json:"ping"`
+	Reconnect       pacing.Reconnect    `json:"reconnect"`
+	ConnectLimit    pacing.ConnectLimit `json:"connect_limit"`
 	// per message, or for all fields of an entry
-	MaxPayload resources.Size  `json:"max_payload" min:"1B" max:"512MiB"`
+	MaxPayload specs.Size      `json:"max_payload" min:"1B" max:"512MiB"`
 	Buffer     sink.BufferSpec `json:"buffer"`
 
 	Notify notice.Spec `json:"notify"`
@@ -85,8 +86,8 @@ func defaults() spec {
 		EmitGaps:        true,
 		ShareConnection: true,
 		Ping:            pingSpec{Interval: second(10), Timeout: second(10)},
-		Reconnect:       resources.DefaultReconnect(100*time.Millisecond, 30*time.Second),
-		ConnectLimit:    resources.DefaultConnectLimit(),
+		Reconnect:       pacing.DefaultReconnect(100*time.Millisecond, 30*time.Second),
+		ConnectLimit:    pacing.DefaultConnectLimit(),
 		MaxPayload:      1 << 20,
 		Buffer:          pipeline.DefaultBuffer(sink.FullDropOldest),
 	}
@@ -95,7 +96,7 @@ func defaults() spec {
 // readSpec decodes a spec strictly and validates it.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
-	err := resources.Decode(raw, &s, s.Notify.Check, s.Target.Check, s.checkMode, s.check)
+	err := specs.Decode(raw, &s, s.Notify.Check, s.Target.Check, s.checkMode, s.check)
 	s.members = s.ListMembers()
 	return &s, err
 }
@@ -118,11 +119,11 @@ func (s *spec) checkMode() error {
 		case field.wanted && !field.given:
 			missing = field.name
 		case field.given && !field.wanted: // report this first: most likely the mode was forgotten
-			return resources.Wrong(field.name, fmt.Sprintf("is set, but mode %q does not use it; remove it, or set mode", s.Mode))
+			return specs.Wrong(field.name, fmt.Sprintf("is set, but mode %q does not use it; remove it, or set mode", s.Mode))
 		}
 	}
 	if missing != "" {
-		return resources.Wrong(missing, fmt.Sprintf("is missing; mode %q needs it", s.Mode))
+		return specs.Wrong(missing, fmt.Sprintf("is missing; mode %q needs it", s.Mode))
 	}
 	switch s.Mode {
 	case modeStream:
@@ -142,9 +143,9 @@ func checkNames(field string, names []string) error {
 	for i, name := range names {
 		at := fmt.Sprintf("%s[%d]", field, i)
 		wrong = append(wrong,
-			resources.WrongIf(name == "", at, "is empty"),
-			resources.WrongIf(name != "" && seen[name], at, "is a duplicate; remove it"),
-			resources.WrongIf(len(name) > maxNameLen, at, fmt.Sprintf("has %d bytes; the maximum is %d", len(name), maxNameLen)))
+			specs.WrongIf(name == "", at, "is empty"),
+			specs.WrongIf(name != "" && seen[name], at, "is a duplicate; remove it"),
+			specs.WrongIf(len(name) > maxNameLen, at, fmt.Sprintf("has %d bytes; the maximum is %d", len(name), maxNameLen)))
 		seen[name] = true
 	}
 	return errors.Join(wrong...)
@@ -153,16 +154,16 @@ func checkNames(field string, names []string) error {
 func (s *streamSpec) check() error {
 	_, err := parseEntryID(s.Start)
 	return errors.Join(
-		resources.WrongIf(s.Key == "", "stream.key", "is missing; it is the key of the stream"),
-		resources.WrongIf(s.Start != startNew && err != nil, "stream.start",
+		specs.WrongIf(s.Key == "", "stream.key", "is missing; it is the key of the stream"),
+		specs.WrongIf(s.Start != startNew && err != nil, "stream.start",
 			fmt.Sprintf(`is %q; use "$" (new entries only), "0" (all entries) or the ID of an entry`, s.Start)),
 	)
 }
 
 func (l *listSpec) check() error {
 	return errors.Join(
-		resources.WrongIf(l.Key == "", "list.key", "is missing; it is the key of the list"),
-		resources.WrongIf(l.Key != "" && l.Processing == l.Key, "list.processing", "is the same as list.key; use another name, or remove it"),
+		specs.WrongIf(l.Key == "", "list.key", "is missing; it is the key of the list"),
+		specs.WrongIf(l.Key != "" && l.Processing == l.Key, "list.processing", "is the same as list.key; use another name, or remove it"),
 	)
 }
 
@@ -171,11 +172,11 @@ func (s *spec) check() error {
 	return errors.Join(
 		s.Sink.Check(),
 		s.Reconnect.Check(),
-		resources.WrongIf(s.Buffer.MaxBytes < s.MaxPayload, "buffer.max_bytes",
+		specs.WrongIf(s.Buffer.MaxBytes < s.MaxPayload, "buffer.max_bytes",
 			fmt.Sprintf("has no room for one message of %d bytes; raise it, or lower max_payload", s.MaxPayload)),
-		resources.WrongIf(s.Buffer.OnFull == sink.FullDisconnect, "buffer.on_full",
+		specs.WrongIf(s.Buffer.OnFull == sink.FullDisconnect, "buffer.on_full",
 			`is "disconnect", which is for a websocket; it must be "drop_oldest", "drop_newest" or "block"`),
-		resources.WrongIf(s.Buffer.OnFull == sink.FullBlock && s.ShareConnection && !s.isPullMode(), "buffer.on_full",
+		specs.WrongIf(s.Buffer.OnFull == sink.FullBlock && s.ShareConnection && !s.isPullMode(), "buffer.on_full",
 			`is "block", which would block all other resources on the connection; set share_connection to false`),
 	)
 }

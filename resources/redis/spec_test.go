@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/testing/spectest"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // Spec errors name the field and how to fix it.

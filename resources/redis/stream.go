@@ -8,7 +8,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // runStream reads the stream from the stored cursor until the run ends. It returns the cause of the run's context, or
@@ -16,10 +17,10 @@ import (
 func (f *feed) runStream(stamp control.Stamp) error {
 	runState := f.kind.Book.Page(f.claim)
 	defer runState.Close()
-	f.out.ShowTrying(resources.StateConnecting, nil)
+	f.out.ShowTrying(control.StateConnecting, nil)
 	c := &cursor{key: f.spec.Stream.Key, account: stamp, runState: runState, out: f.out, added: unknownCount}
 	if err := c.load(f.ctx, f.kind.Book, f.claim.Key); err != nil {
-		return cmp.Or(resources.Cause(f.ctx), err)
+		return cmp.Or(fence.Cause(f.ctx), err)
 	}
 	writeCtx, cancel := f.shutdownContext()
 	defer cancel()
@@ -76,7 +77,7 @@ func (f *feed) initCursor(writeCtx context.Context, c *cursor, conn *ownConn) er
 	}
 	c.moveTo(at, added) // before the gap, so that storing it doesn't wait for the sink
 	if c.discarded != "" {
-		f.out.QueueGap(resources.Gap{To: time.Now(), Reason: c.discarded})
+		f.out.QueueGap(sink.Gap{To: time.Now(), Reason: c.discarded})
 	}
 	if err := c.persist(writeCtx, true); err != nil {
 		return err
@@ -86,10 +87,10 @@ func (f *feed) initCursor(writeCtx context.Context, c *cursor, conn *ownConn) er
 
 // streamBatch is the result of one read of a stream.
 type streamBatch struct {
-	gap     *resources.Gap // precedes the entries; nil if there is none
-	from    entryID        // the position that the entries follow
-	added   int64          // entries ever added up to from, or unknownCount
-	entries []entry        // empty if the read timed out
+	gap     *sink.Gap // precedes the entries; nil if there is none
+	from    entryID   // the position that the entries follow
+	added   int64     // entries ever added up to from, or unknownCount
+	entries []entry   // empty if the read timed out
 }
 
 // readBatch reads the next entries, waiting up to stream.block, and checks whether any are missing before them. XINFO

@@ -14,13 +14,14 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/internal/testing/redistest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // A stream starts at the spec's position, and resumes at the cursor after moves and reconnects. Each entry arrives
@@ -195,7 +196,7 @@ func TestStreamOfLongEntries(t *testing.T) {
 		}
 	}
 	h.expectEntry("10-0", "end")
-	if got := w.node.count.of(w.node.count.dropped, resources.DropTooBig); got != 2 {
+	if got := w.node.count.of(w.node.count.dropped, metrics.DropTooBig); got != 2 {
 		t.Errorf("%d dropped as too big, want 2", got)
 	}
 }
@@ -206,7 +207,7 @@ func TestStreamOfAnotherType(t *testing.T) {
 	w := newStreamFixture(t)
 	w.Do("SET", "s", "text")
 	h := w.runStream("")
-	h.awaitError(resources.StateBackingOff, "WRONGTYPE")
+	h.awaitError(control.StateBackingOff, "WRONGTYPE")
 	// atomically, or a read could come in between
 	w.Do("EVAL", `redis.call("DEL", "s"); redis.call("XADD", "s", "1-0", "v", "a")`, 0)
 	h.awaitConnected()
@@ -272,7 +273,7 @@ func TestEditedStreamKeyLosesNothingWhileTheSinkFails(t *testing.T) {
 	w.extraFields = `, "sink": {"type": "redis", "url": "` + w.URL() + `", "stream": "text"}`
 	w.Do("SET", "text", "not a stream")
 	h = w.runStream("")
-	h.awaitState(resources.StateSinkBlocked)
+	h.awaitState(control.StateSinkBlocked)
 	w.add("2-0", "b")
 	h.stop()
 	w.extraFields = ""

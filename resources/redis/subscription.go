@@ -5,12 +5,15 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/pool"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/redisconn"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/pool"
+	"github.com/drm-cluster/drm/resources/internal/redisconn"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // maxRedirects limits consecutive cluster redirects. More than that indicates that the members disagree about the
@@ -33,9 +36,9 @@ type subscription struct {
 
 	// Protected by feed.mu.
 	state      subState
-	gap        resources.Gap // the open gap while not live; none if Reason is empty
-	refusedErr error         // the server's refusal, until the goroutine of Run collects it
-	warning    error         // why the subscription on a master has failed; nil once it is live
+	gap        sink.Gap // the open gap while not live; none if Reason is empty
+	refusedErr error    // the server's refusal, until the goroutine of Run collects it
+	warning    error    // why the subscription on a master has failed; nil once it is live
 	wasLive    bool
 }
 
@@ -51,8 +54,8 @@ const (
 
 // runSubscriptions subscribes to the spec's channels or patterns, and retries refused ones, until the run ends.
 func (f *feed) runSubscriptions() error {
-	var before *resources.Gap
-	resources.Apart(func() { before = f.out.FindGapBefore(f.claim) }) // a request to etcd needs a large stack
+	var before *sink.Gap
+	footprint.Apart(func() { before = f.out.FindGapBefore(f.claim) }) // a request to etcd needs a large stack
 	for _, name := range f.spec.names() {
 		s := &subscription{feed: f, topic: topic{f.spec.Mode, name}}
 		if before != nil {
@@ -62,7 +65,7 @@ func (f *feed) runSubscriptions() error {
 	}
 	f.subCounts[subPending] = len(f.subs)
 	defer f.unsubscribeAll()
-	f.out.ShowTrying(resources.StateConnecting, nil)
+	f.out.ShowTrying(control.StateConnecting, nil)
 	mastersDue := f.startKeyEvents(before)
 	for {
 		var wake <-chan time.Time
@@ -71,7 +74,7 @@ func (f *feed) runSubscriptions() error {
 		}
 		select {
 		case <-f.ctx.Done():
-			return resources.Cause(f.ctx)
+			return fence.Cause(f.ctx)
 		case <-f.refusals:
 			f.handleRefusals()
 		case <-mastersDue:
@@ -196,7 +199,7 @@ func (f *feed) reportIfSettled() {
 		return
 	}
 	f.flushGap()
-	c := cluster.Condition{State: resources.StateConnected}
+	c := cluster.Condition{State: control.StateConnected}
 	if f.keyEvents != nil {
 		c.Err = f.keyEvents.err
 	}
@@ -217,7 +220,7 @@ func (f *feed) reportIfSettled() {
 func (f *feed) flushGap() {
 	if f.pendingGap.Reason != "" {
 		f.out.QueueGap(f.pendingGap)
-		f.pendingGap = resources.Gap{}
+		f.pendingGap = sink.Gap{}
 	}
 }
 
@@ -234,7 +237,7 @@ func (s *subscription) markLive(now time.Time) {
 		if f.pendingGap.Reason == "" || s.gap.From.Before(f.pendingGap.From) {
 			f.pendingGap = s.gap
 		}
-		f.pendingGap.To, s.gap = now, resources.Gap{}
+		f.pendingGap.To, s.gap = now, sink.Gap{}
 	}
 	if f.subCounts[subLive] == len(f.subs) {
 		f.liveSince = now
@@ -270,7 +273,7 @@ func (s *subscription) markRefused(err error, from time.Time) {
 // beginGap opens a gap that begins at from if the subscription was live. The caller holds feed.mu.
 func (s *subscription) beginGap(cause error, from time.Time) {
 	if s.state == subLive {
-		s.gap = resources.Gap{From: from, Reason: cause.Error()}
+		s.gap = sink.Gap{From: from, Reason: cause.Error()}
 		s.setState(subPending)
 	}
 }

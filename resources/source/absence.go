@@ -5,8 +5,8 @@ import (
 	"maps"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/resources/internal/paging"
 )
 
 // Pages are no snapshot. If b is deleted after the first page was read, d moves up to that page, and no page lists it:

@@ -8,9 +8,10 @@ import (
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // desiredSpec is the spec that the list gives a resource, or the reason why its entry is invalid.
@@ -46,7 +47,7 @@ const (
 func (d *desiredSet) addPage(s *spec, entries []any) {
 	d.pages++
 	for _, entry := range entries {
-		raw, _ := resources.EncodeJSON(entry) // after an error it is empty, and so an entry without an id
+		raw, _ := scan.EncodeJSON(entry) // after an error it is empty, and so an entry without an id
 		d.add(s, raw)
 	}
 }
@@ -84,7 +85,7 @@ func (s *spec) parseEntry(raw json.RawMessage) (id string, spec []byte, err erro
 	}
 	e := idEnv{}
 	if !s.ID.Empty() || !s.Template.Empty() {
-		e.Data, err = resources.ParseExact(raw)
+		e.Data, err = expr.ParseExact(raw)
 		if err != nil {
 			return "", nil, err
 		}
@@ -95,11 +96,11 @@ func (s *spec) parseEntry(raw json.RawMessage) (id string, spec []byte, err erro
 	id = s.Prefix + id
 	if s.Template.Empty() {
 		delete(members, "id")
-		spec, err = resources.EncodeJSON(members)
+		spec, err = scan.EncodeJSON(members)
 	} else {
 		var value any
 		if value, err = s.Template.Eval(specEnv{e, id}); err == nil {
-			spec, err = resources.EncodeJSON(value)
+			spec, err = scan.EncodeJSON(value)
 		}
 		if err == nil && s.guard != nil {
 			err = s.guard(specEnv{e, id}, spec)
@@ -123,7 +124,7 @@ func (s *spec) entryID(members map[string]json.RawMessage, e idEnv) (string, err
 			return "", fmt.Errorf("evaluate id: %w", err)
 		}
 	} else if raw := members["id"]; raw != nil {
-		if value, err = resources.ParseExact(raw); err != nil {
+		if value, err = expr.ParseExact(raw); err != nil {
 			return "", err
 		}
 	}

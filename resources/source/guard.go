@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/drm-cluster/drm/internal/feed/expr"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/resources/internal/expr"
 )
 
 // An entry's values are data: only the expression "spec" may write a placeholder or a reference. Looking at the entry
@@ -61,7 +61,7 @@ func (s *spec) compileGuard() error {
 		if err != nil {
 			return fmt.Errorf("check for placeholders: %w", err)
 		}
-		rest, err := resources.EncodeJSON(value)
+		rest, err := scan.EncodeJSON(value)
 		if err != nil || isActive(rest) || slices.ContainsFunc(appendShapes(nil, string(spec)), isForeign) {
 			return errActiveValue
 		}
@@ -89,7 +89,7 @@ func listNames(spec []byte) []string {
 // appendShapes appends the expressions of the placeholders in text without their constants: sha256()} for
 // ${sha256('a')}. A value that the expression "spec" puts into a placeholder changes its shape only by becoming code.
 func appendShapes(shapes []string, text string) []string {
-	if strings.IndexAny(text, "{[") == 0 && resources.IsJSON([]byte(text)) { // a template reads each string on its own
+	if strings.IndexAny(text, "{[") == 0 && scan.Valid([]byte(text)) { // a template reads each string on its own
 		tokens := json.NewDecoder(strings.NewReader(text))
 		tokens.UseNumber()
 		for token, err := tokens.Token(); err == nil; token, err = tokens.Token() {

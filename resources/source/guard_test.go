@@ -5,7 +5,8 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/resources/internal/expr"
 )
 
 // buildSpec returns the spec that a source with the given expression makes of an entry with the id a and the member x.
@@ -18,7 +19,7 @@ func buildSpec(t *testing.T, expression, x string) (spec, plain string, err erro
 		t.Fatalf("%s: %v", expression, err)
 	}
 	entry := []byte(`{"id": "a", "x": ` + x + `, "note": "${secret:k} {id}", "unused": {"from_env": "K"}, "from_env": "K"}`)
-	data, err := resources.ParseExact(entry)
+	data, err := expr.ParseExact(entry)
 	if err != nil {
 		t.Fatalf("%s: %v", x, err)
 	}
@@ -26,7 +27,7 @@ func buildSpec(t *testing.T, expression, x string) (spec, plain string, err erro
 	if err != nil {
 		t.Fatalf("%s with %s: %v", expression, x, err)
 	}
-	want, _ := resources.EncodeJSON(value)
+	want, _ := scan.EncodeJSON(value)
 	_, got, err := s.parseEntry(entry)
 	return string(got), string(want), err
 }

@@ -16,11 +16,13 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 	"github.com/drm-cluster/drm/resources/websocket"
-	"github.com/drm-cluster/drm/sink"
 )
 
 // rig provides a node's dependencies of sources on a real etcd.
@@ -39,15 +41,15 @@ func newRig(t testing.TB) *rig {
 	t.Helper()
 	endpoints := etcdtest.Start(t).Endpoints()
 	store, book := statetest.Open(t, lease.Config{Endpoints: endpoints, RequestTimeout: time.Minute})
-	clients := post.NewClients(&resources.Guard{AllowLoopback: true})
+	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
 	t.Cleanup(clients.Close)
 	r := &rig{t: t, store: store, endpoints: endpoints, shown: map[string]cluster.Condition{}, changes: map[string]int{}}
 	sockets := websocket.New(websocket.Options{Sinks: sink.NewSet(sink.Options{Stdout: os.Stdout})})
 	r.Runner = New(Options{
-		Pulls: pull.NewSet(pull.Options{Clients: clients, Budgets: resources.NewBudgets(func() int { return 1 }, resources.Meter{})}),
+		Pulls: polling.NewSet(polling.Options{Clients: clients, Budgets: pacing.NewBudgets(func() int { return 1 }, metrics.Meter{})}),
 		Book:  book, Kinds: []string{websocket.Kind, "webhook"},
 		Check: func(_ string, spec json.RawMessage) error { return sockets.Check(spec) },
-		Meter: resources.Meter{Sourced: func(change string, n int) { r.changes[change] += n }},
+		Meter: metrics.Meter{Sourced: func(change string, n int) { r.changes[change] += n }},
 	})
 	return r
 }

@@ -8,11 +8,11 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/drm-cluster/drm/internal/base/lazy"
 	"github.com/drm-cluster/drm/internal/base/text"
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 const expectedList = `expected {"data": […]} (see items and format)`
@@ -20,13 +20,13 @@ const expectedList = `expected {"data": […]} (see items and format)`
 // page is a parsed response.
 type page struct {
 	env    pageEnv
-	answer *pull.Answer
+	answer *polling.Answer
 	isNull bool // the list is null
 }
 
 // parsePage parses the response for the page with the given number. It fails if the page as a whole can't be trusted.
 // Entries are parsed only when they are used.
-func (s *spec) parsePage(a *pull.Answer, number int) (*page, error) {
+func (s *spec) parsePage(a *polling.Answer, number int) (*page, error) {
 	p := &page{answer: a, env: pageEnv{Status: a.Status, Headers: a.Headers(), Page: number}}
 	if a.Status == http.StatusNoContent && number > 1 {
 		return p, nil
@@ -65,7 +65,7 @@ func (s *spec) listEntries(p *page) ([]any, error) {
 	} else {
 		found, err = find(env.Data)
 	}
-	switch entries, isList := resources.List(found); {
+	switch entries, isList := expr.List(found); {
 	case isList, err != nil:
 		return entries, err
 	case !s.Items.Empty():

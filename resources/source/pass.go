@@ -7,9 +7,10 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 const (
@@ -26,9 +27,9 @@ type pass struct {
 	failures int // of the current page
 
 	desired    desiredSet
-	sum        digest          // of the bodies, and of whether they were all
-	validators pull.Validators // of a list without pagination
-	unread     error           // why there may be further pages
+	sum        digest             // of the bodies, and of whether they were all
+	validators polling.Validators // of a list without pagination
+	unread     error              // why there may be further pages
 }
 
 // readList returns a finished pass. If mayRepeat is set, it returns nil for a list without pagination that is the same
@@ -43,8 +44,8 @@ func (rc *reconciler) readList(began time.Time, mayRepeat bool) (list *pass, err
 	for more := true; more && err == nil; {
 		more, err = rc.readPage(list, mayRepeat && rc.spec.Pagination.Type == paging.None)
 	}
-	if failure, ok := errors.AsType[*pull.Trouble](err); ok && list.desired.pages > 0 {
-		if failure.State != pull.StateThrottled {
+	if failure, ok := errors.AsType[*polling.Trouble](err); ok && list.desired.pages > 0 {
+		if failure.State != control.StateThrottled {
 			list.failures++
 		}
 		failure.Progressed = pagesBefore > 0 && list.desired.pages > pagesBefore
@@ -62,7 +63,7 @@ func (rc *reconciler) readList(began time.Time, mayRepeat bool) (list *pass, err
 // readPage adds the current page to list, and reports whether another is to be read. mayRepeat is as for readList.
 func (rc *reconciler) readPage(list *pass, mayRepeat bool) (more bool, err error) {
 	defer rc.memory.Release()
-	var v pull.Validators
+	var v polling.Validators
 	if mayRepeat {
 		v = rc.validators
 	}
@@ -78,7 +79,7 @@ func (rc *reconciler) readPage(list *pass, mayRepeat bool) (more bool, err error
 	}
 	if more, err = list.addPage(rc.spec, a, bodySum); err != nil {
 		list.pager.Token.Suspect(rc.ctx) // the body may say that the session has ended
-		return false, rc.newTrouble("poll "+resources.RedactURL(rc.spec.URL), err)
+		return false, rc.newTrouble("poll "+httpx.RedactURL(rc.spec.URL), err)
 	}
 	list.sum, list.validators, list.failures = sum, a.Validators, 0
 	return more, nil
@@ -86,7 +87,7 @@ func (rc *reconciler) readPage(list *pass, mayRepeat bool) (more bool, err error
 
 // addPage adds the entries in a response, whose body has the hash sum, and reports whether another page is to be read.
 // After an error, the pass is unchanged.
-func (l *pass) addPage(s *spec, a *pull.Answer, sum [sha256.Size]byte) (more bool, err error) {
+func (l *pass) addPage(s *spec, a *polling.Answer, sum [sha256.Size]byte) (more bool, err error) {
 	p, err := s.parsePage(a, l.pager.Number)
 	if err != nil {
 		return false, err
@@ -109,7 +110,7 @@ func (l *pass) addPage(s *spec, a *pull.Answer, sum [sha256.Size]byte) (more boo
 		return false, err
 	}
 	l.desired.addPage(s, p.env.Items)
-	switch maxSize := maxListGrowth * int64(max(s.MaxBody, pull.Defaults().MaxBody)); {
+	switch maxSize := maxListGrowth * int64(max(s.MaxBody, polling.Defaults().MaxBody)); {
 	case l.pager.StopReason != nil:
 		l.unread = fmt.Errorf("%w; check pagination", l.pager.StopReason)
 	case !more:

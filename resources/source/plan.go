@@ -15,8 +15,8 @@ import (
 	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/state"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/state"
 )
 
 // An entry without an id could stand for any unlisted resource, so no holder removes anything until it has one,

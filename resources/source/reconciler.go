@@ -10,13 +10,14 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/internal/feed/sample"
-	"github.com/drm-cluster/drm/internal/feed/secrets"
-	"github.com/drm-cluster/drm/internal/feed/stream"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/specs/secrets"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/sample"
+	"github.com/drm-cluster/drm/resources/internal/stream"
 )
 
 // reconciler holds the state of one source during one run. Its methods are called by one goroutine at a time.
@@ -25,7 +26,7 @@ type reconciler struct {
 	ctx      context.Context
 	claim    cluster.Claim // with Spec cleared
 	spec     *spec
-	loop     *pull.Loop
+	loop     *polling.Loop
 	runState *state.Page
 
 	notices *notice.Watcher
@@ -37,10 +38,10 @@ type reconciler struct {
 
 	// The last list and the outcome of reconciling it. reconciledAt is zero if that was incomplete and must be repeated
 	// even for an unchanged list.
-	validators   pull.Validators
+	validators   polling.Validators
 	sum          digest // see pass.sum
 	reconciledAt time.Time
-	outcome      pull.Outcome
+	outcome      polling.Outcome
 }
 
 // newReconciler decodes the claim's spec and prepares the poll loop.
@@ -53,17 +54,17 @@ func (r *Runner) newReconciler(ctx context.Context, c cluster.Claim) (*reconcile
 	h.claim.Spec, h.claim.Past = nil, nil // no longer needed
 	h.memory = footprint.NewReservation()
 	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
-	h.loop = r.o.Pulls.StreamLoop(ctx, &s.Spec, c, pull.Last{}, &stream.Stream{Options: new(stream.Defaults()), Memory: &h.memory})
+	h.loop = r.o.Pulls.StreamLoop(ctx, &s.Spec, c, polling.Last{}, &stream.Stream{Options: new(stream.Defaults()), Memory: &h.memory})
 	return h, nil
 }
 
 // poll fetches the list and reconciles the resources with it. An unchanged list is reconciled only once per recheck
 // interval.
-func (rc *reconciler) poll(began time.Time) (pull.Outcome, error) {
+func (rc *reconciler) poll(began time.Time) (polling.Outcome, error) {
 	settled := !rc.reconciledAt.IsZero() && began.Sub(rc.reconciledAt) < time.Duration(rc.spec.Recheck)
 	list, err := rc.readList(began, settled)
 	if err != nil {
-		return pull.Outcome{}, err
+		return polling.Outcome{}, err
 	}
 	if list == nil || settled && list.sum == rc.sum {
 		return rc.outcome, nil
@@ -72,9 +73,9 @@ func (rc *reconciler) poll(began time.Time) (pull.Outcome, error) {
 	p, err := rc.reconcile(list)
 	switch {
 	case errors.Is(err, state.ErrFenced):
-		return pull.Outcome{}, err
+		return polling.Outcome{}, err
 	case err != nil: // the next poll finds out which writes succeeded
-		return pull.Outcome{}, rc.newTrouble("apply the list", err)
+		return polling.Outcome{}, rc.newTrouble("apply the list", err)
 	}
 	if !p.delaysRemoval && !slices.ContainsFunc(p.problems, func(p problem) bool { return errors.Is(p.err, errConflict) }) {
 		rc.reconciledAt = began
@@ -85,7 +86,7 @@ func (rc *reconciler) poll(began time.Time) (pull.Outcome, error) {
 
 // newTrouble wraps the error of an action as a retryable poll failure.
 func (rc *reconciler) newTrouble(action string, err error) error {
-	return &pull.Trouble{State: resources.StateBackingOff, Asked: rc.outcome.Asked, Err: fmt.Errorf("%s: %w", action, err)}
+	return &polling.Trouble{State: control.StateBackingOff, Asked: rc.outcome.Asked, Err: fmt.Errorf("%s: %w", action, err)}
 }
 
 // reconcile plans and applies the edits for a finished pass, and returns the plan with the problems that prevented
@@ -113,7 +114,7 @@ func (rc *reconciler) reconcile(list *pass) (*plan, error) {
 		name  string
 		edits []state.Edit
 	}{
-		{resources.SourceAdded, p.add}, {resources.SourceUpdated, p.update}, {resources.SourceRemoved, p.remove}, {"", p.record},
+		{metrics.SourceAdded, p.add}, {metrics.SourceUpdated, p.update}, {metrics.SourceRemoved, p.remove}, {"", p.record},
 	} {
 		applied, err := rc.runState.Edit(rc.ctx, c.edits)
 		done := 0
@@ -129,6 +130,6 @@ func (rc *reconciler) reconcile(list *pass) (*plan, error) {
 			return nil, err
 		}
 	}
-	rc.o.Meter.Source(resources.SourceRefused, len(p.problems)+list.desired.moreInvalidIDs)
+	rc.o.Meter.Source(metrics.SourceRefused, len(p.problems)+list.desired.moreInvalidIDs)
 	return p, nil
 }

@@ -11,27 +11,29 @@ import (
 	"github.com/drm-cluster/drm/internal/base/build"
 	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/internal/feed/sample"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/sample"
 )
 
 func init() { sample.Register(Kind, runSample) }
 
 // runSample polls until the samples are used up, in a cluster without resources.
 func runSample(ctx context.Context, run *sample.Run) error {
-	pulls := pull.NewSet(pull.Options{
-		Clients: post.NewClients(nil), Budgets: resources.NewBudgets(func() int { return 1 }, resources.Meter{}), Agent: "drm/" + build.Current().Version,
+	pulls := polling.NewSet(polling.Options{
+		Clients: httpclient.NewClients(nil), Budgets: pacing.NewBudgets(func() int { return 1 }, metrics.Meter{}), Agent: "drm/" + build.Current().Version,
 	})
 	rc, err := New(Options{Pulls: pulls, Book: run.Book, Kinds: run.Kinds, Check: run.Check}).newReconciler(ctx, run.Claim)
 	if err != nil {
 		return err
 	}
 	run.Observe(rc.spec)
-	rc.spec.HostLimit.Rate = resources.Rate{}
+	rc.spec.HostLimit.Rate = specs.Rate{}
 	if rc.spec.Pagination.Type != paging.None {
 		run.NextType = "next page"
 	}

@@ -33,11 +33,12 @@ import (
 	"encoding/json"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // Kind is the name of this kind in resource keys.
@@ -45,14 +46,14 @@ const Kind = "source"
 
 // Options holds the dependencies that a node's sources share. Pulls, Book, Kinds and Check are required.
 type Options struct {
-	Pulls *pull.Set
+	Pulls *polling.Set
 	Book  *state.Book
 	// Kinds are the built-in kinds that a source can list. Check validates a listed spec.
 	Kinds []string
 	// Others, if not nil, returns the program's custom kinds, which a source can also list.
 	Others func() []string
 	Check  func(kind string, spec json.RawMessage) error
-	Meter  resources.Meter
+	Meter  metrics.Meter
 
 	Notices *notice.Notifier // nil: notify has no effect
 }
@@ -74,7 +75,7 @@ func (r *Runner) Check(raw json.RawMessage) error {
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	var h *reconciler
 	var err error
-	resources.Apart(func() { h, err = r.newReconciler(ctx, c) })
+	footprint.Apart(func() { h, err = r.newReconciler(ctx, c) })
 	if err != nil {
 		return err
 	}

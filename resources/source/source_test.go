@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/spectest"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 const all = `, "max_removal": 1`
@@ -286,7 +286,7 @@ func TestSpecErrors(t *testing.T) {
 		`"kind": "websocket", "url": "http://x.example/"`:         "given twice",
 	} {
 		err := r.Check([]byte(`{"url": "https://api.example.com/", ` + fields + `}`))
-		var wrong *resources.SpecError
+		var wrong *specs.SpecError
 		if !errors.As(err, &wrong) || !strings.Contains(err.Error(), wantText) {
 			t.Errorf("%s: %v; want %s", fields, err, wantText)
 		}
@@ -304,7 +304,7 @@ func TestAListOfSomethingElse(t *testing.T) {
 		return m.HeapAlloc
 	}
 	before := held()
-	p, err := new(spec).parsePage(&pull.Answer{Body: body}, 1)
+	p, err := new(spec).parsePage(&polling.Answer{Body: body}, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -324,5 +324,5 @@ func TestAListOfSomethingElse(t *testing.T) {
 func TestDocsShowTheDefaults(t *testing.T) {
 	spectest.CheckDefaults(t, spectest.Read(t, Kind), New(Options{Kinds: []string{"websocket"}}).readSpec,
 		`{"url": "https://devices.example.com/sockets", "kind": "websocket", "tls": {"min_version": "1.2"}, "weight": 1}`)
-	spectest.CheckStates(t, pull.StateReady, pull.StatePartial, pull.StateBehind, pull.StateThrottled, resources.StateAuthFailed, resources.StateBackingOff)
+	spectest.CheckStates(t, control.StateReady, control.StatePartial, control.StateBehind, control.StateThrottled, control.StateAuthFailed, control.StateBackingOff)
 }

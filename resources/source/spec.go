@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/internal/feed/paging"
-	"github.com/drm-cluster/drm/internal/feed/placeholder"
-	"github.com/drm-cluster/drm/internal/feed/relink"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
+	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/relink"
 )
 
 // The values of the "format" field.
@@ -25,9 +26,9 @@ const (
 // spec is the spec of a source resource. readSpec sets the defaults.
 type spec struct {
 	cluster.Shared
-	pull.Spec
+	polling.Spec
 
-	// Headers and Body replace the fields of pull.Spec, because they may have placeholders.
+	// Headers and Body replace the fields of polling.Spec, because they may have placeholders.
 	Headers placeholder.Headers[paging.Env] `json:"headers"`
 	Body    string                          `json:"body" holes:"filled"`
 
@@ -38,13 +39,13 @@ type spec struct {
 	// guard refuses a result of Template in which a value of the entry is more than data. It is nil for whole specs.
 	guard func(env specEnv, spec []byte) error
 
-	Kind   string                             `json:"kind"`   // the kind of the listed resources
-	Prefix string                             `json:"prefix"` // prepended to the listed ids
-	Format string                             `json:"format" oneof:"json jsonl"`
-	Items  resources.Expression[pageEnv, any] `json:"items"` // returns the list; default: the member data
-	ID     resources.Expression[idEnv, any]   `json:"id"`    // returns an entry's id; default: its member id
+	Kind   string                        `json:"kind"`   // the kind of the listed resources
+	Prefix string                        `json:"prefix"` // prepended to the listed ids
+	Format string                        `json:"format" oneof:"json jsonl"`
+	Items  expr.Expression[pageEnv, any] `json:"items"` // returns the list; default: the member data
+	ID     expr.Expression[idEnv, any]   `json:"id"`    // returns an entry's id; default: its member id
 	// returns an entry's spec; default: all members except id
-	Template resources.Expression[specEnv, any] `json:"spec"`
+	Template expr.Expression[specEnv, any] `json:"spec"`
 	// fraction of the owned resources that one poll may remove
 	MaxRemoval float64          `json:"max_removal"`
 	Control    relink.Rules     `json:"control"`
@@ -77,13 +78,13 @@ type specEnv struct {
 
 // readSpec decodes and validates a spec.
 func (r *Runner) readSpec(raw []byte) (*spec, error) {
-	s := spec{Spec: pull.Defaults(), Format: formatJSON, MaxRemoval: 0.5, Recheck: cluster.Duration(time.Hour)}
+	s := spec{Spec: polling.Defaults(), Format: formatJSON, MaxRemoval: 0.5, Recheck: cluster.Duration(time.Hour)}
 	s.Pagination = paging.Spec[pageEnv]{Type: paging.None, MaxPages: 10_000}
 	kinds := r.o.Kinds
 	if r.o.Others != nil {
 		kinds = slices.Concat(kinds, r.o.Others())
 	}
-	return &s, resources.Decode(raw, &s, s.Notify.Check, s.checkRequest, s.compileGuard, func() error { return s.check(kinds) })
+	return &s, specs.Decode(raw, &s, s.Notify.Check, s.checkRequest, s.compileGuard, func() error { return s.check(kinds) })
 }
 
 // checkRequest compiles and validates the requests.
@@ -93,8 +94,8 @@ func (s *spec) checkRequest() error {
 	err := s.Pagination.Compile(&s.requests)
 	endsEarly := s.Pagination.Type == paging.ByPage && s.Pagination.Next.Empty() && strings.Contains(s.Items.String(), "filter")
 	return errors.Join(bodyErr, err,
-		resources.WrongIf(s.requests.Uses("cursor"), "", "has a placeholder with cursor, which a source lacks; the token of a page is next"),
-		resources.WrongIf(endsEarly, "pagination.next",
+		specs.WrongIf(s.requests.Uses("cursor"), "", "has a placeholder with cursor, which a source lacks; the token of a page is next"),
+		specs.WrongIf(endsEarly, "pagination.next",
 			`is missing, so a page on which items filters out every entry would end the list; set a condition such as "len(data.results) > 0"`),
 	)
 }
@@ -104,17 +105,17 @@ func (s *spec) check(kinds []string) error {
 	var kind error
 	switch known := strings.Join(kinds, ", "); {
 	case s.Kind == "":
-		kind = resources.Wrong("kind", "is missing; set the kind of the listed resources, such as "+known)
+		kind = specs.Wrong("kind", "is missing; set the kind of the listed resources, such as "+known)
 	case s.Kind == Kind:
-		kind = resources.Wrong("kind", `is "source": a source can't list sources, because they could form a cycle`)
+		kind = specs.Wrong("kind", `is "source": a source can't list sources, because they could form a cycle`)
 	case !slices.Contains(kinds, s.Kind):
-		kind = resources.Wrong("kind", fmt.Sprintf("is %q; the known kinds are %s", s.Kind, known))
+		kind = specs.Wrong("kind", fmt.Sprintf("is %q; the known kinds are %s", s.Kind, known))
 	}
 	return errors.Join(
 		kind,
 		s.Control.Check(),
-		resources.WrongIf(s.Prefix != "" && cluster.CheckID(s.Prefix+"x") != nil, "prefix", "is not valid in an id; use letters, digits and . _ - ~ : @ + ="),
-		resources.WrongIf(s.MaxRemoval < 0 || s.MaxRemoval > 1, "max_removal", "is out of range; it must be from 0 to 1"),
-		resources.WrongIf(s.Format == formatLines && !s.Items.Empty(), "items", `is given, but format is "jsonl", where each line is an entry`),
+		specs.WrongIf(s.Prefix != "" && cluster.CheckID(s.Prefix+"x") != nil, "prefix", "is not valid in an id; use letters, digits and . _ - ~ : @ + ="),
+		specs.WrongIf(s.MaxRemoval < 0 || s.MaxRemoval > 1, "max_removal", "is out of range; it must be from 0 to 1"),
+		specs.WrongIf(s.Format == formatLines && !s.Items.Empty(), "items", `is given, but format is "jsonl", where each line is an entry`),
 	)
 }

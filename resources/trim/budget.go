@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/drm-cluster/drm/internal/base/inventory"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -24,7 +24,7 @@ const (
 // amount is a size in each unit.
 type amount [numUnits]int64
 
-func measureEvent(e inventory.Event) amount { return amount{inBytes: e.Bytes, inEvents: 1} }
+func measureEvent(e eventlog.Stored) amount { return amount{inBytes: e.Bytes, inEvents: 1} }
 
 func (a *amount) add(other amount) {
 	a[inBytes] += other[inBytes]

@@ -10,16 +10,16 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/base/inventory"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // admit publishes n events of a size as a publisher does that obeys backpressure.
 func (r *rig) admit(topic string, n, size int) []events.Receipt {
 	r.t.Helper()
 	e := events.Event{Topic: topic, Data: []byte(`"` + strings.Repeat("x", size) + `"`)}
-	receipts := events.NewMemoryPublisher(r.store).Publish(inventory.WithAdmission(r.ctx, true), slices.Repeat([]events.Event{e}, n))
+	receipts := eventlog.NewMemoryPublisher(r.store).Publish(eventlog.WithAdmission(r.ctx, true), slices.Repeat([]events.Event{e}, n))
 	if err := receipts[n-1].Err; err != nil {
 		r.t.Fatal(err)
 	}
@@ -43,7 +43,7 @@ func (r *rig) addBacklog(topic string, n int, cursor string) {
 func (r *rig) expectTopics(want map[string]int, wantFull ...string) {
 	r.t.Helper()
 	got := map[string]int{}
-	for _, name := range r.listKeys(events.Root) {
+	for _, name := range r.listKeys(eventlog.Root) {
 		got[name[:strings.IndexByte(name, '/')]]++
 	}
 	if !maps.Equal(got, want) {
@@ -212,7 +212,7 @@ func TestBudgetCountsBytes(t *testing.T) {
 	r.fillEtcd(65 << 20)
 	h := r.hold("{}")
 	r.advance(0, h)
-	kept := len(r.listKeys(events.Root + "large/"))
+	kept := len(r.listKeys(eventlog.Root + "large/"))
 	if kept < 560 || kept > 630 {
 		t.Fatalf("want the topics to pay about 2.6 MiB, got %d of 640 large events left", kept)
 	}
@@ -227,7 +227,7 @@ func TestBudgetCountsBytes(t *testing.T) {
 	for range 3 {
 		r.advance(0, h)
 	}
-	if n := len(r.listKeys(events.Root + "large/")); n < 500 || n > 512 {
+	if n := len(r.listKeys(eventlog.Root + "large/")); n < 500 || n > 512 {
 		t.Errorf("want the topics to keep 32 MiB, got %d large events", n)
 	}
 }
@@ -282,11 +282,11 @@ func TestOldEventsPayOnceForBothLimits(t *testing.T) {
 	r.advance(0, h)
 	r.fillEtcd(65 << 20)
 	r.advance(recentAge, h)
-	kept := len(r.listKeys(events.Root + "large/"))
+	kept := len(r.listKeys(eventlog.Root + "large/"))
 	if kept < 440 || kept > 490 {
 		t.Errorf("want the topic to pay about 2.6 MiB, got %d of 520 events left", kept)
 	}
-	r.expectTrimmed(map[string]int{resources.TrimPassed: 520 - kept})
+	r.expectTrimmed(map[string]int{metrics.TrimPassed: 520 - kept})
 }
 
 func TestNegativeQuotaIsNone(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/base/inventory"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources/webhook"
 )
@@ -107,7 +107,7 @@ func (c *consumers) findProgress(topic string) progress {
 	all := c.names[topic]
 	for end := range len(topic) + 1 {
 		for glob, other := range c.globs[topic[:end]] {
-			if events.Match(glob, topic) {
+			if eventlog.Match(glob, topic) {
 				all = all.merge(other)
 			}
 		}
@@ -116,8 +116,8 @@ func (c *consumers) findProgress(topic string) progress {
 }
 
 // classifyEvents returns the events of a topic in log order, each with its class.
-func (c *consumers) classifyEvents(index inventory.Index, topic string) iter.Seq2[inventory.Event, class] {
-	return func(yield func(inventory.Event, class) bool) {
+func (c *consumers) classifyEvents(index eventlog.Inventory, topic string) iter.Seq2[eventlog.Stored, class] {
+	return func(yield func(eventlog.Stored, class) bool) {
 		p := c.findProgress(topic)
 		for e := range index.ListEvents(topic) {
 			if !yield(e, c.classifyEvent(events.Position{Rev: e.Rev, Name: e.Name}, &p)) {
@@ -155,7 +155,7 @@ func loadConsumers(ctx context.Context, store *lease.Store) (*consumers, error) 
 	c := &consumers{rev, map[string]progress{}, map[string]map[string]progress{}, map[events.Position]referrers{}}
 	ledgers := map[string]map[events.Position]bool{}
 	err = forEachWebhook(ctx, store, func(id, entryName, ref string) {
-		if _, _, at, err := events.ParseRef(ref); err == nil {
+		if _, _, at, err := eventlog.ParseRef(ref); err == nil {
 			if ledgers[id] == nil {
 				ledgers[id] = map[events.Position]bool{}
 			}

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // deleteEvents deletes the events of d and the reservations of their ids. If a webhook still needed them, it stores
@@ -18,10 +18,10 @@ func (t *trimmer) deleteEvents(ctx context.Context, d deletionList) (err error) 
 	t.losses.isReal = t.losses.unfinished != nil // its losses are not counted again
 	defer func() {
 		if !t.losses.isReal {
-			d.reason = resources.TrimPassed
+			d.reason = metrics.TrimPassed
 		}
 		t.meter.Trim(d.reason, deleted)
-		if d.reason == resources.TrimPassed || deleted == 0 {
+		if d.reason == metrics.TrimPassed || deleted == 0 {
 			return
 		}
 		t.lossErr = fmt.Errorf("delete events: %d that not every webhook has delivered, from %s to %s: %s is exceeded",
@@ -29,7 +29,7 @@ func (t *trimmer) deleteEvents(ctx context.Context, d deletionList) (err error) 
 		t.logger.Error("events were deleted that not every webhook has delivered", "events", deleted, "reason", d.reason,
 			"from", d.events[0].at.String(), "to", d.events[len(d.events)-1].at.String())
 	}()
-	if d.reason == resources.TrimPassed || len(d.events) == 0 {
+	if d.reason == metrics.TrimPassed || len(d.events) == 0 {
 		deleted, err = t.deleteKeys(ctx, d.events)
 	} else {
 		deleted, err = t.deleteNeeded(ctx, d)
@@ -39,7 +39,7 @@ func (t *trimmer) deleteEvents(ctx context.Context, d deletionList) (err error) 
 
 // describeLimit names the limit behind a reason for a loss. The reason max_events stands for the whole budget.
 func describeLimit(reason string) string {
-	if reason == resources.TrimMaxEvents {
+	if reason == metrics.TrimMaxEvents {
 		return "the budget of max_events and etcd's space"
 	}
 	return reason
@@ -52,7 +52,7 @@ func (t *trimmer) deleteKeys(ctx context.Context, list []candidate) (deleted int
 		ops, claims := make([]cluster.Op, n), map[string]cluster.Op{}
 		for i, e := range left[:n] {
 			ops[i] = t.deleteOp(e.path, e.at.Rev)
-			if claim := events.ClaimOn(e.path); claim != "" { // if it exists, it was written at the event's revision
+			if claim := eventlog.ClaimOn(e.path); claim != "" { // if it exists, it was written at the event's revision
 				claims[claim] = t.deleteOp(claim, e.at.Rev)
 			}
 		}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/base/inventory"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -28,7 +28,7 @@ const minReadInterval = time.Second
 // The Gate uses this node's index of the log, and reads the webhooks' positions from the store only if the log or a
 // topic is longer than allowed. It is safe for concurrent use.
 type Gate struct {
-	log        *events.Log
+	log        *eventlog.Log
 	store      *lease.Store
 	maxBacklog int
 	logger     *slog.Logger
@@ -76,7 +76,7 @@ type verdicts struct {
 }
 
 // NewGate returns a Gate. A maxBacklog of 0 leaves only the budget as the limit of a topic.
-func NewGate(log *events.Log, store *lease.Store, maxBacklog int, logger *slog.Logger) *Gate {
+func NewGate(log *eventlog.Log, store *lease.Store, maxBacklog int, logger *slog.Logger) *Gate {
 	g := &Gate{log: log, store: store, maxBacklog: maxBacklog, logger: logger}
 	g.limits = reading[limits]{read: g.readLimits, minAge: minReadInterval}
 	g.sizes = reading[struct{}]{read: g.readSizes, minAge: minReadInterval}
@@ -88,9 +88,9 @@ func NewGate(log *events.Log, store *lease.Store, maxBacklog int, logger *slog.L
 
 // findSlack returns how far the stored cursors of this node's webhooks may be behind skipped events, which count as
 // needed until then. Of the budget, that is the room that backlogs have even beside dead subscribers and floods.
-func (g *Gate) findSlack() inventory.Slack {
+func (g *Gate) findSlack() eventlog.Slack {
 	l := g.limits.getValue(context.Background(), true)
-	return inventory.Slack{
+	return eventlog.Slack{
 		Age:     time.Duration(min(max(l.spec.Retention, l.spec.Every), l.spec.MaxRetention)) / 2,
 		Backlog: cmp.Or(int64(g.maxBacklog), math.MaxInt64) / 4,
 		Events:  int64(l.spec.MaxEvents) / 2 / minRoomDivisor,

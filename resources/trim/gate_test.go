@@ -14,6 +14,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/lease"
@@ -32,7 +33,7 @@ func (r *rig) newGate(most int, rev int64) (g *Gate, asked *atomic.Int32) {
 		r.t.Fatal(err)
 	}
 	r.t.Cleanup(func() { store.Close() })
-	log := events.Open(r.store, events.Options{})
+	log := eventlog.Open(r.store, eventlog.Options{})
 	ctx, cancel := context.WithCancel(r.ctx)
 	var running sync.WaitGroup
 	r.t.Cleanup(func() { cancel(); running.Wait() })
@@ -54,7 +55,7 @@ func (r *rig) newGate(most int, rev int64) (g *Gate, asked *atomic.Int32) {
 func (r *rig) awaitRevision(g *Gate, rev int64) {
 	r.t.Helper()
 	_, err := g.log.Get(r.ctx, events.Event{Topic: "none", ID: "none", At: events.Position{Rev: rev}}.Ref())
-	if !strings.Contains(err.Error(), events.ErrGone.Error()) {
+	if !strings.Contains(err.Error(), eventlog.ErrGone.Error()) {
 		r.t.Fatal(err)
 	}
 }

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // rig is a Runner on a real etcd, with a clock that the test sets.
@@ -42,15 +42,15 @@ func newRig(t *testing.T, flags ...string) *rig {
 	r.ctx, r.store = ctx, store
 	r.runner = New(Options{
 		Store: store, Book: book, Log: openLog(t, store), Clock: func() cluster.Instant { return r.now },
-		Meter:  resources.Meter{Trimmed: func(reason string, n int) { r.trimmed[reason] += n }},
+		Meter:  metrics.Meter{Trimmed: func(reason string, n int) { r.trimmed[reason] += n }},
 		Logger: slog.New(slog.NewTextHandler(r.log, nil)),
 	})
 	return r
 }
 
 // openLog returns a Log that runs until the test ends.
-func openLog(t testing.TB, store *lease.Store) *events.Log {
-	log := events.Open(store, events.Options{})
+func openLog(t testing.TB, store *lease.Store) *eventlog.Log {
+	log := eventlog.Open(store, eventlog.Options{})
 	var running sync.WaitGroup
 	running.Go(func() { _ = log.Run(t.Context()) })
 	t.Cleanup(running.Wait)

@@ -8,8 +8,7 @@ import (
 	"sync"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/durable"
-	"github.com/drm-cluster/drm/resources/natslog"
+	"github.com/drm-cluster/drm/resources/internal/natslog"
 	"github.com/drm-cluster/drm/resources/webhook"
 )
 
@@ -20,7 +19,7 @@ const maxRemovals = 32
 // The record of a consumer outlives the rest of its webhook's state until then. After a failure it is therefore an
 // orphan again, and the next attempt follows after another grace period.
 type removals struct {
-	remover *durable.Remover // of the current sweep
+	remover *natslog.Remover // of the current sweep
 	slots   chan struct{}
 	cancels sync.Map // the context.CancelFunc of each removal in progress, by the path of its record
 	group   sync.WaitGroup
@@ -53,9 +52,9 @@ func (r *removals) stop() {
 	r.group.Wait()
 }
 
-// isConsumerRecord reports whether path is the key of a durable.Record of the resource k.
+// isConsumerRecord reports whether path is the key of a natslog.ConsumerRecord of the resource k.
 func isConsumerRecord(k cluster.Key, path string) bool {
-	return k.Kind == webhook.Kind && strings.HasPrefix(path, cluster.StatePath(k, durable.Dir))
+	return k.Kind == webhook.Kind && strings.HasPrefix(path, cluster.StatePath(k, natslog.ConsumersDir))
 }
 
 // startRemovals starts to delete the consumers of the removed webhook k. records has the keys of their records.
@@ -63,7 +62,7 @@ func (t *trimmer) startRemovals(ctx context.Context, k cluster.Key, records []cl
 	remover := t.removals.remover
 	for _, key := range records {
 		t.removals.start(ctx, key.Path, func(ctx context.Context) {
-			if err := t.removeConsumer(ctx, remover, k, key); err != nil && ctx.Err() == nil && !errors.Is(err, durable.ErrNeeded) {
+			if err := t.removeConsumer(ctx, remover, k, key); err != nil && ctx.Err() == nil && !errors.Is(err, natslog.ErrNeeded) {
 				t.logger.Warn("the record of a JetStream consumer can't be deleted; retrying", "kind", k.Kind, "resource", k.ID, "err", err)
 			}
 		})
@@ -71,21 +70,21 @@ func (t *trimmer) startRemovals(ctx context.Context, k cluster.Key, records []cl
 }
 
 // removeConsumer deletes the consumer of the record at key, and then the record. It counts a failure in the record.
-func (t *trimmer) removeConsumer(ctx context.Context, remover *durable.Remover, k cluster.Key, key cluster.Guard) error {
+func (t *trimmer) removeConsumer(ctx context.Context, remover *natslog.Remover, k cluster.Key, key cluster.Guard) error {
 	op := cluster.Op{Path: key.Path, Delete: true, If: t.guardOrphan(k, key)}
 	found, err := t.store.Read(ctx, key.Path)
 	if err != nil {
 		return err
 	}
-	var r durable.Record
+	var r natslog.ConsumerRecord
 	if json.Unmarshal(found[0].Value, &r) == nil {
 		err = remover.Remove(ctx, k, r, func() error { return t.checkGuards(ctx, op.If) })
 	}
-	if errors.Is(err, durable.ErrNeeded) || ctx.Err() != nil {
+	if errors.Is(err, natslog.ErrNeeded) || ctx.Err() != nil {
 		return err
 	}
 	r.Attempts++
-	if err != nil && r.Attempts < durable.MaxAttempts {
+	if err != nil && r.Attempts < natslog.MaxRemovalAttempts {
 		value, err := json.Marshal(r)
 		if err != nil {
 			return err
@@ -96,11 +95,11 @@ func (t *trimmer) removeConsumer(ctx context.Context, remover *durable.Remover, 
 	return err
 }
 
-// checkGuards returns durable.ErrNeeded unless all guards are known to hold.
+// checkGuards returns natslog.ErrNeeded unless all guards are known to hold.
 func (t *trimmer) checkGuards(ctx context.Context, guards []cluster.Guard) error {
 	answer, err := t.store.Commit(ctx, []cluster.Op{{If: guards, Read: []string{guards[0].Path}}})
 	if err != nil || !answer.Results[0].Done {
-		return errors.Join(durable.ErrNeeded, err)
+		return errors.Join(natslog.ErrNeeded, err)
 	}
 	return nil
 }

@@ -18,13 +18,12 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/feed/checkpoint"
-	"github.com/drm-cluster/drm/internal/feed/durable"
+	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/testing/natstest"
 	"github.com/drm-cluster/drm/internal/testing/wait"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/natsconn"
-	"github.com/drm-cluster/drm/resources/natslog"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/natsconn"
+	"github.com/drm-cluster/drm/resources/internal/natslog"
 )
 
 // streamRig is a rig with a trimmer, and a NATS server that has the stream ORDERS.
@@ -43,33 +42,33 @@ func newStreamRig(t *testing.T, password string) *streamRig {
 		}
 	})}
 	r.stream = natstest.CreateStream(t, r.nats.JetStream(t, nats.UserInfo("u", password)), "ORDERS", "orders.>")
-	r.runner.nats = natsconn.New(natsconn.Options{Guard: &resources.Guard{AllowLoopback: true}})
+	r.runner.nats = natsconn.New(natsconn.Options{Guard: &egress.Guard{AllowLoopback: true}})
 	r.trimmer = r.hold(graceSpec)
 	t.Cleanup(r.trimmer.removals.stop)
 	return r
 }
 
 // addConsumer leaves the consumer and the state of a webhook as a run does, and returns the spec and the record.
-func (r *streamRig) addConsumer(id, owner, fields string) (spec string, record durable.Record) {
+func (r *streamRig) addConsumer(id, owner, fields string) (spec string, record natslog.ConsumerRecord) {
 	r.t.Helper()
 	source := fmt.Sprintf(`{"type": "jetstream", "url": %q, "stream": "ORDERS"%s}`, r.nats.URL, fields)
 	k, spec, parsed := cluster.Key{Kind: "webhook", ID: id}, `{"paused": true, "source": `+source+`}`, &natslog.Spec{}
-	if err := resources.Decode([]byte(source), parsed); err != nil {
+	if err := specs.Decode([]byte(source), parsed); err != nil {
 		r.t.Fatal(err)
 	}
-	record = durable.NewRecord(k, []byte(spec), owner)
+	record = natslog.NewConsumerRecord(k, []byte(spec), owner)
 	r.putRecord(id, record)
 	r.putCursor(id, 0, "")
 	s := natslog.Open(parsed, natslog.Options{Conns: r.runner.nats, Consumer: record.Consumer, Room: 10})
 	defer s.Close()
-	s.Resume(events.Position{}, checkpoint.Stream{}, owner)
+	s.Resume(events.Position{}, natslog.Checkpoint{}, owner)
 	if _, _, err := s.Poll(r.ctx, 0, events.Position{}); err != nil {
 		r.t.Fatal(err)
 	}
 	return spec, record
 }
 
-func (r *streamRig) putRecord(id string, record durable.Record) {
+func (r *streamRig) putRecord(id string, record natslog.ConsumerRecord) {
 	r.t.Helper()
 	value, err := json.Marshal(record)
 	if err != nil || strings.Contains(string(value), "s3cret") {
@@ -170,7 +169,7 @@ func TestConsumerWithALiteralSecret(t *testing.T) {
 	r.endGrace()
 	r.expectConsumers("last")
 	r.put("resources/webhook/last", "", "state/webhook/last/cursor", "")
-	for range durable.MaxAttempts {
+	for range natslog.MaxRemovalAttempts {
 		r.expectState("state/webhook/last/" + record.Name())
 		r.endGrace()
 		r.expectConsumers("last")

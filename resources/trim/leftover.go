@@ -10,10 +10,10 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/durable"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/resources/internal/natslog"
 	"github.com/drm-cluster/drm/resources/webhook"
-	"github.com/drm-cluster/drm/state"
 )
 
 // orphan describes the keys that remain of a removed resource.
@@ -58,7 +58,7 @@ func (t *trimmer) sweepOrphans(ctx context.Context) error {
 		}
 	}
 	t.orphans = starts
-	t.removals.remover = &durable.Remover{Conns: t.nats, Store: t.store, Logger: t.logger}
+	t.removals.remover = &natslog.Remover{Conns: t.nats, Store: t.store, Logger: t.logger}
 	for i, k := range due {
 		if i > 0 && i%orphansPerCheck == 0 {
 			if err := t.forgetRecreated(ctx); err != nil {

@@ -11,8 +11,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/resources/webhook"
-	"github.com/drm-cluster/drm/state"
 )
 
 // Events that webhooks need are deleted in batches, each in four steps, because thousands of webhooks don't fit into
@@ -50,9 +51,9 @@ type audience struct {
 }
 
 // toListed returns the identity of the event.
-func (c candidate) toListed() events.Listed {
+func (c candidate) toListed() eventlog.Listed {
 	topic, id, _ := strings.Cut(c.at.Name, "/")
-	return events.Listed{Topic: topic, ID: id, At: c.at, Path: c.path}
+	return eventlog.Listed{Topic: topic, ID: id, At: c.at, Path: c.path}
 }
 
 // findAudience reads all webhooks, and returns those that may need the events in list.
@@ -79,7 +80,7 @@ func (t *trimmer) findAudience(ctx context.Context, list []candidate) (audience,
 					continue
 				}
 				for topic := range newest {
-					if events.Match(name, topic) {
+					if eventlog.Match(name, topic) {
 						addReader(id, topic, n.After)
 					}
 				}
@@ -111,7 +112,7 @@ func (t *trimmer) deleteNeeded(ctx context.Context, d deletionList) (deleted int
 // recordLosses stores a batch for the events in list, unless they are the rest of an unfinished one, and then the
 // losses of the webhooks.
 func (t *trimmer) recordLosses(ctx context.Context, reason string, list []candidate, a audience) error {
-	listed, refs := make([]events.Listed, len(list)), make([]string, len(list))
+	listed, refs := make([]eventlog.Listed, len(list)), make([]string, len(list))
 	for i, c := range list {
 		listed[i] = c.toListed()
 		refs[i] = listed[i].Ref()
@@ -147,7 +148,7 @@ func (t *trimmer) resumeDeletion(ctx context.Context) error {
 		return ignoreRefusal(t.losses.recorder.Flush(ctx))
 	}
 	rest, refs := deletionList{reason: b.Reason}, slices.Sorted(slices.Values(b.Refs))
-	err := events.List(ctx, t.store, []string{"*"}, func(e events.Listed) error {
+	err := eventlog.List(ctx, t.store, []string{"*"}, func(e eventlog.Listed) error {
 		if _, found := slices.BinarySearch(refs, e.Ref()); found {
 			rest.events = append(rest.events, candidate{path: e.Path, at: e.At})
 		}

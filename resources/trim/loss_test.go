@@ -10,11 +10,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/webhook"
-	"github.com/drm-cluster/drm/state"
 )
 
 // putSubscriber puts a webhook of one topic or glob. fields is appended to its spec.
@@ -26,7 +26,7 @@ func (r *rig) putSubscriber(id, topic, fields string) {
 // listCandidates returns all events in log order.
 func (r *rig) listCandidates() (all []candidate) {
 	r.t.Helper()
-	err := events.List(r.ctx, r.store, []string{"*"}, func(e events.Listed) error {
+	err := eventlog.List(r.ctx, r.store, []string{"*"}, func(e eventlog.Listed) error {
 		all = append(all, candidate{path: e.Path, at: e.At})
 		return nil
 	})
@@ -40,7 +40,7 @@ func (r *rig) listCandidates() (all []candidate) {
 // expireEvents deletes events that webhooks may need.
 func (r *rig) expireEvents(h *trimmer, list []candidate) {
 	r.t.Helper()
-	if err := h.deleteEvents(r.ctx, deletionList{reason: resources.TrimMaxRetention, events: list}); err != nil {
+	if err := h.deleteEvents(r.ctx, deletionList{reason: metrics.TrimMaxRetention, events: list}); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -102,7 +102,7 @@ func TestAnInterruptedDeletionIsCountedOnce(t *testing.T) {
 	}
 	r.publish("a", 0, published)
 	old, all := r.hold(`{}`), r.listCandidates()
-	if err := old.recordLosses(r.ctx, resources.TrimMaxEvents, all[:10], audience{readers: map[string][]string{"a": {"w0", "w1"}}}); err != nil {
+	if err := old.recordLosses(r.ctx, metrics.TrimMaxEvents, all[:10], audience{readers: map[string][]string{"a": {"w0", "w1"}}}); err != nil {
 		t.Fatal(err)
 	}
 	h := r.hold(`{}`)

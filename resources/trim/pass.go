@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/base/inventory"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 const (
@@ -36,9 +36,9 @@ func compareCandidates(a, b candidate) int {
 }
 
 // newCandidate returns the candidate for e. lossReason applies if a webhook needs e.
-func newCandidate(e inventory.Event, c class, lossReason string, rank int64) candidate {
+func newCandidate(e eventlog.Stored, c class, lossReason string, rank int64) candidate {
 	if c == delivered {
-		lossReason = resources.TrimPassed
+		lossReason = metrics.TrimPassed
 	}
 	return candidate{path: e.Path, at: events.Position{Rev: e.Rev, Name: e.Name}, size: measureEvent(e), reason: lossReason, rank: rank}
 }
@@ -51,7 +51,7 @@ type deletionList struct {
 
 // pass chooses events to delete, from the node's index of the log and one snapshot of the webhooks' positions.
 type pass struct {
-	index     inventory.Index
+	index     eventlog.Inventory
 	consumers *consumers
 	limit     int // of the chosen events
 	budget    amount
@@ -68,18 +68,18 @@ type pass struct {
 }
 
 // isExpired reports whether an event is due for deletion by its age.
-func (p *pass) isExpired(e inventory.Event, c class) bool {
+func (p *pass) isExpired(e eventlog.Stored, c class) bool {
 	return e.Rev <= p.maxRetentionRev || c == delivered && e.Rev <= p.retentionRev
 }
 
 // isOld reports whether an event goes before any topic pays.
-func (p *pass) isOld(e inventory.Event, c class) bool {
+func (p *pass) isOld(e eventlog.Stored, c class) bool {
 	return p.isExpired(e, c) || c == delivered && e.Rev <= p.recentRev
 }
 
 // forEachEvent calls do with the events of a topic in log order. It omits those from after the snapshot, which a newer
 // webhook may need, and those that a new listing has just added without their size.
-func (p *pass) forEachEvent(topic string, do func(inventory.Event, class)) {
+func (p *pass) forEachEvent(topic string, do func(eventlog.Stored, class)) {
 	for e, c := range p.consumers.classifyEvents(p.index, topic) {
 		if e.Rev <= p.consumers.rev && e.Bytes > 0 {
 			do(e, c)
@@ -104,16 +104,16 @@ func (p *pass) chooseEvents() {
 // they would be closed next, unless the small ones are large together. chooseOldEvents sums up the other events in
 // p.topics.
 func (p *pass) chooseOldEvents() {
-	expired, old := events.NewWindow(p.limit, compareCandidates), events.NewWindow(p.limit, compareCandidates)
-	oldOfLarge := events.NewWindow(p.limit, compareCandidates)
+	expired, old := eventlog.NewWindow(p.limit, compareCandidates), eventlog.NewWindow(p.limit, compareCandidates)
+	oldOfLarge := eventlog.NewWindow(p.limit, compareCandidates)
 	var total, expiredSize amount
 	var smallBytes int64
 	p.topics = map[string]*usage{}
 	for _, topic := range p.index.ListTopics() {
 		t, before := &usage{}, total[inBytes]
 		p.topics[topic] = t
-		p.forEachEvent(topic, func(e inventory.Event, c class) {
-			switch v := newCandidate(e, c, resources.TrimMaxRetention, 0); {
+		p.forEachEvent(topic, func(e eventlog.Stored, c class) {
+			switch v := newCandidate(e, c, metrics.TrimMaxRetention, 0); {
 			case p.isExpired(e, c):
 				expired.Add(v)
 				expiredSize.add(v.size)
@@ -129,9 +129,9 @@ func (p *pass) chooseOldEvents() {
 		if size := total[inBytes] - before; !isLargeTopic(p.space, size) {
 			smallBytes += size
 		} else if p.shortfall > 0 {
-			p.forEachEvent(topic, func(e inventory.Event, c class) {
+			p.forEachEvent(topic, func(e eventlog.Stored, c class) {
 				if p.isOld(e, c) && !p.isExpired(e, c) {
-					oldOfLarge.Add(newCandidate(e, c, resources.TrimPassed, 0))
+					oldOfLarge.Add(newCandidate(e, c, metrics.TrimPassed, 0))
 				}
 			})
 		}
@@ -151,12 +151,12 @@ func (p *pass) chooseRecentEvents(u unit) {
 	if cut[u] = planRecentCut(p.topics, u, p.budget[u]); cut[u] == 0 {
 		return
 	}
-	recent := events.NewWindow(p.limit, compareCandidates)
+	recent := eventlog.NewWindow(p.limit, compareCandidates)
 	for topic, t := range p.topics {
 		rank := t.sumSpare(u) + t.sumNeeded(u)
-		p.forEachEvent(topic, func(e inventory.Event, c class) {
+		p.forEachEvent(topic, func(e eventlog.Stored, c class) {
 			if c == delivered && !p.isOld(e, c) {
-				recent.Add(newCandidate(e, c, resources.TrimPassed, rank))
+				recent.Add(newCandidate(e, c, metrics.TrimPassed, rank))
 				rank -= measureEvent(e)[u]
 			}
 		})
@@ -174,17 +174,17 @@ func (p *pass) chooseUndeliveredEvents(u unit) {
 		return
 	}
 	share := findBacklogShare(topics, u, plan.room)
-	spare, needed := events.NewWindow(p.limit, compareCandidates), events.NewWindow(p.limit, compareCandidates)
+	spare, needed := eventlog.NewWindow(p.limit, compareCandidates), eventlog.NewWindow(p.limit, compareCandidates)
 	for topic, t := range topics {
 		backlog, rank := t.sumNeeded(u), t.sumSpare(u)+t.sumNeeded(u)
-		p.forEachEvent(topic, func(e inventory.Event, c class) {
+		p.forEachEvent(topic, func(e eventlog.Stored, c class) {
 			switch {
 			case c == delivered || p.isOld(e, c):
 			case c == forInactive:
-				spare.Add(newCandidate(e, c, resources.TrimMaxEvents, rank))
+				spare.Add(newCandidate(e, c, metrics.TrimMaxEvents, rank))
 				rank -= measureEvent(e)[u]
 			case backlog > share && (!e.IsAdmitted || c == forSlow && !t.isBehind(u)):
-				needed.Add(newCandidate(e, c, resources.TrimMaxEvents, backlog))
+				needed.Add(newCandidate(e, c, metrics.TrimMaxEvents, backlog))
 				backlog -= measureEvent(e)[u]
 			}
 		})
@@ -196,7 +196,7 @@ func (p *pass) chooseUndeliveredEvents(u unit) {
 }
 
 // takeCandidates chooses the first candidates of w until they cover cut in each unit, or the pass is full.
-func (p *pass) takeCandidates(w *events.Window[candidate], cut amount) {
+func (p *pass) takeCandidates(w *eventlog.Window[candidate], cut amount) {
 	first, _ := w.First()
 	var taken amount
 	for i := 0; i < len(first) && !p.more && cut.exceeds(taken); i++ {
@@ -210,7 +210,7 @@ func (p *pass) takeCandidates(w *events.Window[candidate], cut amount) {
 func (p *pass) listDeletions() []deletionList {
 	slices.SortFunc(p.chosen, func(a, b candidate) int { return a.at.Compare(b.at) })
 	p.chosen = slices.Compact(p.chosen) // an old event may be chosen for two limits
-	all := []deletionList{{reason: resources.TrimPassed}, {reason: resources.TrimMaxRetention}, {reason: resources.TrimMaxEvents}}
+	all := []deletionList{{reason: metrics.TrimPassed}, {reason: metrics.TrimMaxRetention}, {reason: metrics.TrimMaxEvents}}
 	for _, e := range p.chosen {
 		d := &all[slices.IndexFunc(all, func(d deletionList) bool { return d.reason == e.reason })]
 		d.events = append(d.events, e)

@@ -16,11 +16,11 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // expectTrimmed checks the number of deleted events for each reason.
@@ -52,7 +52,7 @@ func TestPassedEventsAreDeletedAfterRetention(t *testing.T) {
 	r.putCursor("slow", last, "", "o*")
 	r.advance(time.Minute, h)
 	r.expectEvents("orders/e000003")
-	r.expectTrimmed(map[string]int{resources.TrimPassed: 3})
+	r.expectTrimmed(map[string]int{metrics.TrimPassed: 3})
 	if h.lossErr != nil {
 		t.Errorf("reported a loss: %v", h.lossErr)
 	}
@@ -108,10 +108,10 @@ func TestLedgerEventsAreKeptUntilMaxRetention(t *testing.T) {
 	r.advance(0, h)
 	r.advance(9*time.Hour, h)
 	r.expectEvents("a/dead", "a/doubted", "a/flies", "a/waits")
-	r.expectTrimmed(map[string]int{resources.TrimPassed: 1})
+	r.expectTrimmed(map[string]int{metrics.TrimPassed: 1})
 	r.advance(time.Hour, h)
 	r.expectEvents()
-	r.expectTrimmed(map[string]int{resources.TrimPassed: 1, resources.TrimMaxRetention: 4})
+	r.expectTrimmed(map[string]int{metrics.TrimPassed: 1, metrics.TrimMaxRetention: 4})
 	if h.lossErr == nil {
 		t.Error("the loss is not reported")
 	}
@@ -129,11 +129,11 @@ func TestMaxEventsDeletesPassedThenOldestEvents(t *testing.T) {
 	h = r.hold(`{"retention":"1h","max_retention":"10h","max_events":5}`)
 	r.advance(0, h)
 	r.expectEvents("spare/e000003", "wanted/e000001", "wanted/e000002", "wanted/e000003", "wanted/e000004")
-	r.expectTrimmed(map[string]int{resources.TrimPassed: 2})
+	r.expectTrimmed(map[string]int{metrics.TrimPassed: 2})
 	h = r.hold(`{"retention":"1h","max_retention":"10h","max_events":2}`)
 	r.advance(0, h)
 	r.expectEvents("wanted/e000003", "wanted/e000004")
-	r.expectTrimmed(map[string]int{resources.TrimPassed: 3, resources.TrimMaxEvents: 2})
+	r.expectTrimmed(map[string]int{metrics.TrimPassed: 3, metrics.TrimMaxEvents: 2})
 }
 
 // An event that was overwritten after the scan is a different event, and is not deleted.
@@ -142,7 +142,7 @@ func TestEventOverwrittenAfterTheScanIsKept(t *testing.T) {
 	h := r.hold(shortSpec)
 	rev := r.publish("a", 1, 2)
 	r.put("topics/a/e000001", "again")
-	doomed := deletionList{resources.TrimPassed, []candidate{{path: "topics/a/e000001"}, {path: "topics/a/e000002"}}}
+	doomed := deletionList{metrics.TrimPassed, []candidate{{path: "topics/a/e000001"}, {path: "topics/a/e000002"}}}
 	for i := range doomed.events {
 		doomed.events[i].at.Rev = rev
 	}
@@ -150,7 +150,7 @@ func TestEventOverwrittenAfterTheScanIsKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.expectEvents("a/e000001")
-	r.expectTrimmed(map[string]int{resources.TrimPassed: 1})
+	r.expectTrimmed(map[string]int{metrics.TrimPassed: 1})
 }
 
 func TestAHolderThatWasReplacedDeletesNothing(t *testing.T) {
@@ -198,7 +198,7 @@ func TestInactiveWebhookBacklogIsDeletedFirst(t *testing.T) {
 	h := r.hold(`{"max_events":3}`)
 	r.advance(0, h)
 	r.expectEvents("own/e000000", "own/e000001", "shared/e000012")
-	r.expectTrimmed(map[string]int{resources.TrimMaxEvents: 32})
+	r.expectTrimmed(map[string]int{metrics.TrimMaxEvents: 32})
 }
 
 // BenchmarkPass scans a million events, deletes as many as one pass does, and reports the peak memory beside the
@@ -281,7 +281,7 @@ func TestADeletionWhoseResponseWasLostIsReported(t *testing.T) {
 	loses.Store(true)
 	r.advance(0, r.hold(`{"retention":"1h","max_retention":"10h","max_events":1}`))
 	r.expectEvents("wanted/e000003")
-	r.expectTrimmed(map[string]int{resources.TrimMaxEvents: 2})
+	r.expectTrimmed(map[string]int{metrics.TrimMaxEvents: 2})
 	if loses.Load() {
 		t.Error("no response was lost; want that of the deletion")
 	}

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 func TestTheSlackOfCursorsFollowsTheLimits(t *testing.T) {
@@ -23,7 +23,7 @@ func TestDeletingSkippedEventsIsNoLoss(t *testing.T) {
 	r.publish("a", 0, 30)
 	h := r.hold(`{"max_events":10}`)
 	r.advance(0, h)
-	if h.lossErr != nil || r.trimmed[resources.TrimPassed] != 20 {
+	if h.lossErr != nil || r.trimmed[metrics.TrimPassed] != 20 {
 		t.Errorf("trim reports %v, and counts %v; want no loss, and 20 passed events", h.lossErr, r.trimmed)
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/base/retention"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -50,7 +50,7 @@ func (t *trimmer) sweepLog(ctx context.Context) (more bool) {
 		}
 		all, err := t.store.ListLeases(ctx)
 		t.logSweepError(ctx, err)
-		s.leases = slices.DeleteFunc(all, func(id cluster.LeaseID) bool { return !retention.IsEventLease(t.store.Prefix(), id) })
+		s.leases = slices.DeleteFunc(all, func(id cluster.LeaseID) bool { return !eventlog.IsEventLease(t.store.Prefix(), id) })
 		s.reservationsDone = true
 	}
 	for n := 0; n < leasesPerStep && len(s.leases) > 0; n++ {
@@ -105,19 +105,19 @@ var errEnough = errors.New("enough keys were listed")
 // findStaleReservations returns the deletions of up to t.perPass reservations whose event is gone. Each applies only
 // while the event is absent, because a publisher may use a reservation again without writing it.
 func (t *trimmer) findStaleReservations(ctx context.Context) (ops []cluster.Op, err error) {
-	n, rev, err := t.store.Count(ctx, lease.Range{Below: retention.TakenRoot})
+	n, rev, err := t.store.Count(ctx, lease.Range{Below: eventlog.TakenRoot})
 	if n == 0 || err != nil {
 		return nil, err
 	}
 	stored := newBloomFilter()
-	err = forEachRecord(ctx, t.store, lease.Range{Below: events.Root, KeysOnly: true}, func(rec cluster.Record) { stored.add(rec.Path) })
+	err = forEachRecord(ctx, t.store, lease.Range{Below: eventlog.Root, KeysOnly: true}, func(rec cluster.Record) { stored.add(rec.Path) })
 	if err != nil {
 		return nil, err
 	}
-	err = t.store.List(ctx, lease.Range{Below: retention.TakenRoot}, func(b cluster.Batch) error {
+	err = t.store.List(ctx, lease.Range{Below: eventlog.TakenRoot}, func(b cluster.Batch) error {
 		for _, rec := range b.Records {
 			topic := string(rec.Value)
-			event := events.Root + topic + "/" + rec.Path[len(retention.TakenRoot):]
+			event := eventlog.Root + topic + "/" + rec.Path[len(eventlog.TakenRoot):]
 			if rec.Rev > rev || stored.mayContain(event) || events.CheckTopic(topic) != nil {
 				continue
 			}
@@ -138,13 +138,13 @@ func (t *trimmer) findStaleReservations(ctx context.Context) (ops []cluster.Op, 
 // tendLease revokes an event lease that is empty and closed. It extends one that would soon end with events, because
 // nobody would record their loss.
 func (t *trimmer) tendLease(ctx context.Context, id cluster.LeaseID) error {
-	now, root := time.Now(), []byte(t.store.Prefix()+events.Root)
+	now, root := time.Now(), []byte(t.store.Prefix()+eventlog.Root)
 	granted, remaining, keys, err := t.store.InspectLease(ctx, id)
 	switch {
 	case errors.Is(err, cluster.ErrLeaseNotFound):
 	case err != nil:
 		return err
-	case len(keys) == 0 && granted >= events.MaxRetention && t.isLeaseClosed(id, granted-remaining, now):
+	case len(keys) == 0 && granted >= eventlog.MaxRetention && t.isLeaseClosed(id, granted-remaining, now):
 		return t.store.Revoke(ctx, id)
 	case remaining < minRemainingTTL && slices.ContainsFunc(keys, func(key []byte) bool { return bytes.HasPrefix(key, root) }):
 		return t.store.ExtendLease(ctx, id)
@@ -158,6 +158,6 @@ func (t *trimmer) tendLease(ctx context.Context, id cluster.LeaseID) error {
 // Publishers choose by their wall clocks. In case this node's clock is far ahead of theirs, the lease's age, which etcd
 // measures, must also exceed the open buckets, or the retention if that is shorter.
 func (t *trimmer) isLeaseClosed(id cluster.LeaseID, age time.Duration, now time.Time) bool {
-	minAge := min(openBuckets*retention.BucketDuration, time.Duration(t.spec.Retention+t.spec.Every))
-	return retention.CountBucketsSince(id, now) >= openBuckets && age > minAge
+	minAge := min(openBuckets*eventlog.BucketDuration, time.Duration(t.spec.Retention+t.spec.Every))
+	return eventlog.CountBucketsSince(id, now) >= openBuckets && age > minAge
 }

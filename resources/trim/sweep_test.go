@@ -10,8 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/base/retention"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/internal/testing/wait"
@@ -39,7 +38,7 @@ func (r *rig) runSweep(h *trimmer) (steps int) {
 // grantEventLease grants the lease that a publisher would have chosen some hours ago, and puts keys on it.
 func (r *rig) grantEventLease(prefix string, hoursAgo int64, ttl time.Duration, paths ...string) cluster.LeaseID {
 	r.t.Helper()
-	id := retention.NewLeaseID(prefix, retention.FindBucket(time.Now())-hoursAgo, uint64(uint16(hoursAgo)))
+	id := eventlog.NewLeaseID(prefix, eventlog.FindBucket(time.Now())-hoursAgo, uint64(uint16(hoursAgo)))
 	r.requireSuccess(r.store.Grant(r.ctx, id, ttl))
 	for _, path := range paths {
 		r.requireSuccess(r.store.Commit(r.ctx, []cluster.Op{{Path: path, Value: []byte("a"), Lease: id}}))
@@ -106,7 +105,7 @@ func TestSweepSparesAReservationThatIsUsedAgain(t *testing.T) {
 
 func TestOnlyEmptyClosedLeasesAreRevoked(t *testing.T) {
 	r := newRig(t)
-	const ttl = events.MaxRetention + time.Hour
+	const ttl = eventlog.MaxRetention + time.Hour
 	kept := []cluster.LeaseID{
 		r.grantEventLease("/drm/", 0, ttl), r.grantEventLease("/drm/", -5, ttl), r.grantEventLease("/other/", 5, ttl),
 		r.grantEventLease("/drm/", 6, ttl, "topics/a/1"), r.grantEventLease("/drm/", 7, time.Hour),
@@ -135,8 +134,8 @@ func TestSweepWithTheRoleOfNodes(t *testing.T) {
 	r.store, r.runner.book = statetest.Open(t, lease.Config{Endpoints: r.e.Endpoints(), RequestTimeout: time.Minute, User: "drm", Password: "mock"})
 	r.runner.store = r.store
 
-	r.grantEventLease("/drm/", 5, events.MaxRetention)
-	ending, lasting := r.grantEventLease("/drm/", 168, time.Hour, "topics/a/1"), r.grantEventLease("/drm/", 6, events.MaxRetention, "topics/a/2")
+	r.grantEventLease("/drm/", 5, eventlog.MaxRetention)
+	ending, lasting := r.grantEventLease("/drm/", 168, time.Hour, "topics/a/1"), r.grantEventLease("/drm/", 6, eventlog.MaxRetention, "topics/a/2")
 	r.awaitLeaseAge(lasting)
 	h := r.hold(noRetentionSpec)
 	r.runSweep(h)

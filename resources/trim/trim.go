@@ -34,14 +34,15 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/base/retention"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/natsconn"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/natsconn"
 )
 
 // Kind is the kind of this package's resource.
@@ -54,9 +55,9 @@ var Key = cluster.Key{Kind: Kind, ID: "topics"}
 type Options struct {
 	Store  *lease.Store
 	Book   *state.Book
-	Log    *events.Log            // the node's; default: one for each run
+	Log    *eventlog.Log          // the node's; default: one for each run
 	Clock  func() cluster.Instant // default: lease.Boottime
-	Meter  resources.Meter
+	Meter  metrics.Meter
 	Logger *slog.Logger // optional
 	// NATS connects to delete the JetStream consumers of removed webhooks. The default has the strictest egress guard.
 	NATS *natsconn.Conns
@@ -66,9 +67,9 @@ type Options struct {
 type Runner struct {
 	store  *lease.Store
 	book   *state.Book
-	log    *events.Log
+	log    *eventlog.Log
 	clock  func() cluster.Instant
-	meter  resources.Meter
+	meter  metrics.Meter
 	logger *slog.Logger
 	nats   *natsconn.Conns
 }
@@ -160,7 +161,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 			more, err = h.runRound(ctx)
 			return err
 		})
-		if stopping := resources.Cause(ctx); stopping != nil {
+		if stopping := fence.Cause(ctx); stopping != nil {
 			return errors.Join(stopping, h.saveAges())
 		}
 		if err != nil {
@@ -179,7 +180,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 // runWithOwnLog is Run for a Runner without Options.Log.
 func (r *Runner) runWithOwnLog(ctx context.Context, c cluster.Claim) error {
 	own := *r
-	own.log = events.Open(r.store, events.Options{Memory: 1, Log: r.logger})
+	own.log = eventlog.Open(r.store, eventlog.Options{Memory: 1, Log: r.logger})
 	var following sync.WaitGroup
 	defer following.Wait()
 	logCtx, stop := context.WithCancel(ctx)
@@ -228,7 +229,7 @@ func (t *trimmer) runRound(ctx context.Context) (more bool, err error) {
 	if err := t.resumeDeletion(ctx); err != nil {
 		return false, err
 	}
-	n, rev, err := t.store.Count(ctx, lease.Range{Below: events.Root})
+	n, rev, err := t.store.Count(ctx, lease.Range{Below: eventlog.Root})
 	if err != nil {
 		return false, fmt.Errorf("count events: %w", err)
 	}
@@ -305,7 +306,7 @@ func (t *trimmer) commitDeletions(ctx context.Context, ops []cluster.Op, extra .
 	answer, err := t.store.Commit(ctx, all)
 	repeated := control.IsUnknownOutcome(err)
 	for repeated && err != nil {
-		if !control.IsUnknownOutcome(err) || resources.Wait(ctx, repeatDelay) != nil {
+		if !control.IsUnknownOutcome(err) || fence.Wait(ctx, repeatDelay) != nil {
 			return len(ops), err
 		}
 		answer, err = t.store.Commit(ctx, all)
@@ -357,9 +358,9 @@ type spec struct {
 func defaultSpec() spec {
 	return spec{
 		Retention:    cluster.Duration(24 * time.Hour),
-		MaxRetention: cluster.Duration(events.MaxRetention),
+		MaxRetention: cluster.Duration(eventlog.MaxRetention),
 		MaxEvents:    100_000,
-		Grace:        cluster.Duration(retention.Grace),
+		Grace:        cluster.Duration(eventlog.Grace),
 		Every:        cluster.Duration(time.Minute),
 	}
 }
@@ -374,8 +375,8 @@ func Default() []byte {
 // parseSpec decodes a spec strictly, applies the defaults and validates it.
 func parseSpec(raw []byte) (*spec, error) {
 	s := defaultSpec()
-	return &s, resources.Decode(raw, &s, func() error {
-		return resources.WrongIf(s.Retention > s.MaxRetention, "retention",
+	return &s, specs.Decode(raw, &s, func() error {
+		return specs.WrongIf(s.Retention > s.MaxRetention, "retention",
 			fmt.Sprintf("is more than max_retention, which is %v", time.Duration(s.MaxRetention)))
 	})
 }

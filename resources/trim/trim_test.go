@@ -19,7 +19,7 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/spectest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // run runs the resource until end is called, which returns the run's error.
@@ -57,7 +57,7 @@ func TestRunnerTrimsUntilCancelled(t *testing.T) {
 		t.Errorf("told %+v", c)
 	}
 	r.expectEvents("b/e000002")
-	r.expectTrimmed(map[string]int{resources.TrimPassed: 3, resources.TrimMaxEvents: 1})
+	r.expectTrimmed(map[string]int{metrics.TrimPassed: 3, metrics.TrimMaxEvents: 1})
 	<-reported // a round later
 	if err := end(cluster.ErrMoving); !errors.Is(err, cluster.ErrMoving) {
 		t.Errorf("ended with %v; want %v", err, cluster.ErrMoving)
@@ -145,7 +145,7 @@ func TestAnyNumberOfEventsIsTrimmed(t *testing.T) {
 	if left := r.listKeys("topics/"); len(left) != 10 || left[0] != fmt.Sprintf("a/e%06d", n-9) {
 		t.Errorf("left are %d events, the first %v", len(left), left[:min(len(left), 1)])
 	}
-	r.expectTrimmed(map[string]int{resources.TrimPassed: n - 10})
+	r.expectTrimmed(map[string]int{metrics.TrimPassed: n - 10})
 }
 
 func TestBadSpecs(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
 )
 
 // admission decides whether a request of one run may start. It holds the state of every limit, and checks the limits
@@ -29,7 +29,7 @@ type admission struct {
 	pacer      pacer
 	login      login
 	host       hostPermits
-	conns      *post.Places
+	conns      *httpclient.Places
 	shortage   shortage   // what the last admission round ran out of
 	grants     chan grant // results of validation, logins and host_limit
 }
@@ -66,7 +66,7 @@ const (
 const maxPendingGrants = 3
 
 // newAdmission returns the admission of a run that uses the connection slots conns.
-func newAdmission(sc *scope, conns *post.Places) *admission {
+func newAdmission(sc *scope, conns *httpclient.Places) *admission {
 	return &admission{
 		scope: sc, conns: conns, pacer: newPacer(sc.spec), grants: make(chan grant, maxPendingGrants),
 		validation: validation{passed: sc.spec.Validate == validateNone},
@@ -222,9 +222,9 @@ func (p *hostPermits) releaseOne() {
 // longHostWait is the time after which a wait for host_limit shows in the status.
 const longHostWait = 10 * time.Second
 
-func (a *admission) describeHostLimit() pipeline.HostLimit {
+func (a *admission) describeHostLimit() pacing.HostLimit {
 	s := &a.spec.HostLimit
-	return pipeline.HostLimit{
+	return pacing.HostLimit{
 		Group: s.Group, Host: a.pacer.host, IsWebhook: true, Rate: s.Rate, Concurrency: s.Concurrency,
 	}
 }

@@ -9,9 +9,10 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // pacer tracks the receiver's health and computes the earliest time for the next request. It combines the rate limit,
@@ -55,7 +56,7 @@ const maxBlindWait = time.Hour
 
 func newPacer(s *spec) pacer {
 	p := pacer{
-		breaker: s.Breaker, host: resources.HostOf(s.URL),
+		breaker: s.Breaker, host: httpx.HostOf(s.URL),
 		maxIdle: time.Duration(s.Disable.FailingFor) / 10, retriesDoubt: s.chooseDoubtPolicy() == doubtRetry,
 	}
 	if perSecond := s.RateLimit.Rate.PerSecond(); perSecond > 0 {
@@ -73,11 +74,11 @@ func (p *pacer) isOpen() bool {
 func (p *pacer) breakerState(now time.Time) string {
 	switch {
 	case !p.isOpen():
-		return resources.BreakerClosed
+		return metrics.BreakerClosed
 	case now.Before(p.openUntil):
-		return resources.BreakerOpen
+		return metrics.BreakerOpen
 	}
-	return resources.BreakerTrying
+	return metrics.BreakerTrying
 }
 
 // nextAllowedAt returns the earliest time for another attempt while active requests are in flight. blocked is true if
@@ -107,7 +108,7 @@ func (p *pacer) recordStart(now time.Time) {
 
 // recordAnswer adds a request that ended with err to the streak of unanswered ones, or ends the streak.
 func (p *pacer) recordAnswer(err error, now time.Time) {
-	if errors.As(err, new(*post.Error)) && !tokens.IsRejection(err) {
+	if errors.As(err, new(*httpclient.Error)) && !tokens.IsRejection(err) {
 		p.unanswered.Add(p.host, err, now)
 	} else {
 		p.unanswered = stall.Streak{}

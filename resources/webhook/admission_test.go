@@ -11,8 +11,8 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
 )
 
 // An intent is stored only once it has a connection slot, because every stored intent is in doubt if the node dies.
@@ -64,7 +64,7 @@ func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
 
 func checkEachWebhookBegins(t *testing.T) {
 	s := senderTo(t, "http://127.0.0.1:1", "")
-	others := []*post.Places{s.poster.Places()}
+	others := []*httpclient.Places{s.poster.Places()}
 	for others[0].Ask(1) {
 		others = slices.Insert(others, 0, s.poster.Places())
 	}
@@ -95,7 +95,7 @@ func checkEachWebhookBegins(t *testing.T) {
 func TestOutcomesAreBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := defaultSpec()
-		lp := newLoop(&scope{ctx: t.Context(), Runner: New(Options{}), spec: &s, claim: cluster.Claim{Held: t.Context()}}, &post.Places{})
+		lp := newLoop(&scope{ctx: t.Context(), Runner: New(Options{}), spec: &s, claim: cluster.Claim{Held: t.Context()}}, &httpclient.Places{})
 		lp.writer.hasNewResult, lp.writer.lastDuration, lp.inFlight = true, 10*time.Millisecond, 3
 		end := func(ref string) {
 			lp.results <- attemptResult{delivery: &delivery{ref: ref, mayLeave: true}, unsentErr: errTest}
@@ -123,7 +123,7 @@ func TestWebhooksOfOneReceiverShareALimit(t *testing.T) {
 		if n := at.Add(1); n > most.Load() {
 			most.Store(n)
 		}
-		_ = resources.Wait(q.Context(), 5*time.Millisecond) // simulates a slow receiver
+		_ = fence.Wait(q.Context(), 5*time.Millisecond) // simulates a slow receiver
 		at.Add(-1)
 	})
 	r.publish(0, 20)

@@ -22,21 +22,23 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/leaktest"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // TestMain runs the tests and then expects every goroutine of this package and of post to end.
 func TestMain(m *testing.M) {
 	long.SetParallelism(8)
 	timeouts.Stretch(timeouts.OfFeeds...)
-	os.Exit(leaktest.Run(m, "resources/webhook", "resources/post"))
+	os.Exit(leaktest.Run(m))
 }
 
 // orderEvent returns a sample event, as the log would.
@@ -59,7 +61,7 @@ func senderTo(t *testing.T, to, fields string) *sender {
 	if err != nil {
 		t.Fatal(err)
 	}
-	clients := post.NewClients(&resources.Guard{AllowLoopback: true})
+	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
 	t.Cleanup(clients.Close)
 	return newSender(spec, clients, tokens.NewCache(t.Context(), nil, cluster.Claim{}), "drm/test", "drm.example")
 }
@@ -134,11 +136,11 @@ func newRig(t *testing.T, endpoints []string) *rig {
 	t.Cleanup(cancel)
 	store, book := statetest.Open(t, lease.Config{Endpoints: endpoints, RequestTimeout: 2 * time.Second, FreshEvery: 100 * time.Millisecond})
 	r := &rig{t: t, ctx: ctx, store: store, client: etcdtest.Client(t, endpoints), gaps: make(chan struct{}, 9)}
-	log := events.Open(store, events.Options{Memory: 1 << 20})
-	clients := post.NewClients(&resources.Guard{AllowLoopback: true})
+	log := eventlog.Open(store, eventlog.Options{Memory: 1 << 20})
+	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
 	r.runner = New(Options{
 		Log: log, Book: book, Clients: clients, Agent: "drm/test", Host: "drm.example",
-		Meter: resources.Meter{Gaps: func() { r.gaps <- struct{}{} }},
+		Meter: metrics.Meter{Gaps: func() { r.gaps <- struct{}{} }},
 	})
 	running, end := context.WithCancel(context.Background())
 	var joined sync.WaitGroup

@@ -7,7 +7,7 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
 )
 
 const (
@@ -125,7 +125,7 @@ type deadLetter struct {
 	match match
 }
 
-// newLane returns an empty lane. It calls onFate with one of the resources.Fate constants whenever an event is
+// newLane returns an empty lane. It calls onFate with one of the metrics.Fate constants whenever an event is
 // delivered, dropped, or stored as waiting, in doubt or dead.
 func newLane(s *spec, p *pacer, specRev, epoch int64, onFate func(string, *delivery)) *lane {
 	return &lane{

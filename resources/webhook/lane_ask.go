@@ -10,7 +10,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/state"
 )
 
 // Ask is an operator's request to the holder of a webhook. It is stored as JSON below asks/webhook/<id>/.
@@ -101,7 +102,7 @@ func (l *lane) applyAsk(a Ask, withheld map[string]error, now time.Time) (n int,
 // applyToEvent replays or drops the event ref. It fails if the event is being sent or is behind another with the same
 // ordering key.
 func (l *lane) applyToEvent(ref string, do Action, now time.Time) error {
-	if _, _, _, err := events.ParseRef(ref); err != nil {
+	if _, _, _, err := eventlog.ParseRef(ref); err != nil {
 		return err
 	}
 	switch d := l.unsettled[ref]; {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
 )
 
 // mustApply applies and commits an operator request, and returns the number of events affected.

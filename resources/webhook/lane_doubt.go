@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
 )
 
 // isBlocker reports whether later events wait until an operator decides about d. An event that was replayed after it
@@ -65,11 +65,11 @@ func (l *lane) handleInDoubt(d *delivery, o outcome, now time.Time) {
 		d.dueAt = now
 		l.putEntry(d, doubtDir, entry{Since: now, Next: now, Status: o.status, Reason: o.err.Error()})
 		l.schedule(d, now)
-		l.onFate(resources.FateInDoubt, d)
+		l.onFate(metrics.FateInDoubt, d)
 	default:
 		d.dueAt, d.failedAt = time.Time{}, now
 		l.putEntry(d, doubtDir, entry{Since: now, Status: o.status, Reason: l.explainDoubt(o)})
-		l.onFate(resources.FateInDoubt, d)
+		l.onFate(metrics.FateInDoubt, d)
 	}
 }
 
@@ -79,7 +79,7 @@ func (l *lane) explainDoubt(o outcome) string {
 	switch {
 	case !o.hungUp:
 		return o.err.Error()
-	case l.spec.Connection == post.ExpectContinue:
+	case l.spec.Connection == httpclient.ExpectContinue:
 		return o.err.Error() + "; the receiver hung up despite connection: expect_continue; in_doubt: probe would ask it"
 	}
 	return o.err.Error() + "; the receiver hung up: connection: expect_continue reduces such doubt, and in_doubt: probe resolves it"
@@ -97,7 +97,7 @@ func (l *lane) finishProbe(d *delivery, result probeResult, err error, now time.
 	switch result {
 	case probeSeen:
 		l.updatePacer(outcome{verdict: delivered}, now)
-		l.settleWithoutEntry(d, resources.FateDelivered, now)
+		l.settleWithoutEntry(d, metrics.FateDelivered, now)
 	case probeUnseen:
 		l.retryOrDeadLetter(d, outcome{err: errUnseen}, now)
 	default:

@@ -11,8 +11,8 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/resources/internal/notice"
 )
 
 // Each blocked key gets one notice, also across a move. The deliveries of other keys are no recovery.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 // reasonGone is the reason of a ledger entry that has outlived its event.
@@ -52,7 +53,7 @@ func (l *lane) abandonGone(d *delivery, now time.Time) {
 func (l *lane) countUnsettled(ref string, now time.Time) {
 	own := l.editLosses()
 	own.Unsettled++
-	if _, _, at, _ := events.ParseRef(ref); own.Unsettled > l.losses.trimmed.Unsettled {
+	if _, _, at, _ := eventlog.ParseRef(ref); own.Unsettled > l.losses.trimmed.Unsettled {
 		own.describeLoss(span{at, at}, "events were deleted while they waited for an attempt", now)
 	}
 }
@@ -75,7 +76,7 @@ func (l *lane) forgetGaps() {
 // or were consumed before a replay. If that is true of only some of them, the number of the others is unknown.
 func (l *lane) countGap(err error, now time.Time) bool {
 	var gap span
-	if e, ok := errors.AsType[*events.GapError](err); ok {
+	if e, ok := errors.AsType[*eventlog.GapError](err); ok {
 		gap = span{e.From, e.To}
 	}
 	n := 0
@@ -109,7 +110,7 @@ func (l *lane) isCountedAsLost(d *delivery) bool {
 	if trimmed.Events == 0 {
 		return false
 	}
-	topic, _, at, _ := events.ParseRef(d.ref)
+	topic, _, at, _ := eventlog.ParseRef(d.ref)
 	return trimmed.contains(at) && l.isGone(d.ref) && !l.history.excludesEvent(topic, at)
 }
 

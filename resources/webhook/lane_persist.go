@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/feed/checkpoint"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/resources/internal/natslog"
 )
 
 // transaction is one atomic write to the ledger.
@@ -316,9 +317,9 @@ func (l *lane) takeOrphan(ref string, epoch int64) *delivery {
 // it has kept.
 func (l *lane) restartLog(cause error) {
 	var after events.Position
-	if rewind, ok := errors.AsType[*checkpoint.RewindError](cause); ok && rewind.Kept > 0 {
+	if rewind, ok := errors.AsType[*natslog.RewindError](cause); ok && rewind.Kept > 0 {
 		if after = l.position; uint64(after.Rev) > rewind.Kept {
-			after = events.Position{Rev: int64(rewind.Kept), Name: checkpoint.AfterAllNames}
+			after = events.Position{Rev: int64(rewind.Kept), Name: natslog.AfterAllNames}
 		}
 	}
 	l.startLog(after)
@@ -360,7 +361,7 @@ func (l *lane) disown(found *ledger, now time.Time) {
 
 // checkpoints holds a lane's checkpoint of its stream, as it is now and as it was last written.
 type checkpoints struct {
-	current, stored checkpoint.Stream
+	current, stored natslog.Checkpoint
 	deferredAcks    []string // see releaseAcks
 }
 
@@ -372,7 +373,7 @@ func (c *checkpoints) releaseAcks(refs []string) (released []string) {
 		lastRead = c.current.Read[n-1]
 	}
 	isAhead := func(ref string) bool {
-		_, _, at, _ := events.ParseRef(ref)
+		_, _, at, _ := eventlog.ParseRef(ref)
 		return uint64(at.Rev) > c.stored.Consumed && uint64(at.Rev) <= lastRead
 	}
 	for len(c.deferredAcks) > 0 && !isAhead(c.deferredAcks[0]) {
@@ -389,7 +390,7 @@ func (c *checkpoints) releaseAcks(refs []string) (released []string) {
 }
 
 // prepareWrite returns the checkpoint to store in a cursor at the given position.
-func (c *checkpoints) prepareWrite(at events.Position) checkpoint.Stream {
+func (c *checkpoints) prepareWrite(at events.Position) natslog.Checkpoint {
 	c.current.Consume(uint64(at.Rev))
 	c.stored = c.current.ForgetRead()
 	return c.stored

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
-	"github.com/drm-cluster/drm/state"
 )
 
 // A holder that loses its claim during a request can't write the outcome. It reports the outcome and any unsent intent,

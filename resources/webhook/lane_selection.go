@@ -8,8 +8,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // furthestPosition returns the furthest position that the lane has reached for any of its topics. It is after
@@ -124,7 +125,7 @@ func (l *lane) writeNote(ref string, n note) {
 	n.Reason = ""
 	l.notes.byRef[ref] = n
 	if len(l.notes.refs) > maxNotes {
-		_, _, at, _ := events.ParseRef(l.notes.refs[0])
+		_, _, at, _ := eventlog.ParseRef(l.notes.refs[0])
 		l.deleteNote(l.notes.refs[0])
 		l.history.forget(at)
 		l.historyChanged, l.cursorDirty = true, true
@@ -157,7 +158,7 @@ func (l *lane) withhold(d *delivery, cause error, now time.Time) {
 	l.cursorDirty = true
 	l.deleteNote(d.ref) // a replay has noted the event as delivered
 	l.putWithheld(d, cause, now)
-	l.markSettled(d, resources.FateDead, now)
+	l.markSettled(d, metrics.FateDead, now)
 }
 
 // putWithheld queues the write of the dead letter for a withheld event.
@@ -187,7 +188,7 @@ func (l *lane) deadLetterUnfiltered(e events.Event, cause error, now time.Time) 
 		l.putEntry(d, deadDir, entry{Since: now, Reason: d.deadReason})
 	}
 	l.skip(e, now)
-	l.onFate(resources.FateDead, d)
+	l.onFate(metrics.FateDead, d)
 }
 
 // settleDeselected handles an unacknowledged message whose subject an edit has excluded. If the stream would delete it,

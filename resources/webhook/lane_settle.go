@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // finishAttempt records the outcome of an attempt in the pacer and the ledger, and applies it to the event. It disables
@@ -44,7 +44,7 @@ func (l *lane) updatePacer(o outcome, now time.Time) {
 func (l *lane) applyOutcome(d *delivery, o outcome, now time.Time) {
 	switch o.verdict {
 	case delivered:
-		l.settleWithoutEntry(d, resources.FateDelivered, now)
+		l.settleWithoutEntry(d, metrics.FateDelivered, now)
 		if o.directive == directiveDisable {
 			l.disable("the receiver accepted an event and answered with "+headerDirective+": disable", now)
 		}
@@ -114,14 +114,14 @@ func (l *lane) waitUntil(d *delivery, o outcome, due, now time.Time) {
 	if l.isFirstOfKey(d) {
 		l.schedule(d, now)
 	}
-	l.onFate(resources.FateWaiting, d)
+	l.onFate(metrics.FateWaiting, d)
 }
 
 // deadLetter settles d as a dead letter, which an operator can inspect and replay.
 func (l *lane) deadLetter(d *delivery, o outcome, reason string, now time.Time) {
 	d.deadReason = fmt.Sprintf("%v; %s", o.err, reason)
 	l.putEntry(d, deadDir, entry{Since: now, Status: o.status, Reason: d.deadReason})
-	l.markSettled(d, resources.FateDead, now)
+	l.markSettled(d, metrics.FateDead, now)
 }
 
 // settleWithoutEntry settles d and deletes its ledger entry.
@@ -133,7 +133,7 @@ func (l *lane) settleWithoutEntry(d *delivery, fate string, now time.Time) {
 // drop settles an event that was not delivered, and stores a note with the reason.
 func (l *lane) drop(d *delivery, reason string, now time.Time) {
 	l.writeNote(d.ref, note{State: Dropped, Since: now, Reason: reason, Epoch: d.orphanEpoch})
-	l.settleWithoutEntry(d, resources.FateDropped, now)
+	l.settleWithoutEntry(d, metrics.FateDropped, now)
 }
 
 // markSettled queues the acknowledgement of d, unblocks the next event with its ordering key, and reports its fate.

@@ -9,9 +9,10 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // The next state of an event follows from the outcome, the delivery mode and the in_doubt policy.
@@ -27,26 +28,26 @@ func TestAttemptStateTransitions(t *testing.T) {
 		outcome      outcome
 		dir, fate    string
 	}{
-		{modeOnce, doubtHold, outcome{verdict: delivered, status: 200}, "", resources.FateDelivered},
-		{modeOnce, doubtHold, outcome{verdict: notSent, err: errTest}, waitingDir, resources.FateWaiting},
-		{modeOnce, doubtHold, status(503), deadDir, resources.FateDead},
-		{modeOnce, doubtHold, lost, doubtDir, resources.FateInDoubt},
-		{modeOnce, doubtRetry, lost, doubtDir, resources.FateInDoubt},
-		{modeOnce, doubtDrop, lost, "", resources.FateDropped},
-		{modeEffectively, doubtHold, status(503), waitingDir, resources.FateWaiting},
-		{modeEffectively, doubtHold, status(401), waitingDir, resources.FateWaiting},
-		{modeEffectively, doubtHold, status(400), waitingDir, resources.FateWaiting},
-		{modeEffectively, doubtHold, status(404), waitingDir, resources.FateWaiting},
-		{modeEffectively, doubtHold, status(302), waitingDir, resources.FateWaiting},
-		{modeEffectively, doubtHold, status(101), waitingDir, resources.FateWaiting},
-		{modeEffectively, doubtHold, status(410), deadDir, resources.FateDead},
-		{modeEffectively, doubtHold, abort, deadDir, resources.FateDead},
-		{modeEffectively, doubtHold, lost, doubtDir, resources.FateInDoubt},
-		{modeEffectively, doubtRetry, lost, waitingDir, resources.FateWaiting},
-		{modeEffectively, doubtProbe, lost, doubtDir, resources.FateInDoubt},
-		{modeEffectively, doubtHold, outcome{verdict: unsendable, err: errTest}, deadDir, resources.FateDead},
-		{modeAtLeast, doubtHold, lost, waitingDir, resources.FateWaiting},
-		{modeAtLeast, doubtHold, status(503), waitingDir, resources.FateWaiting},
+		{modeOnce, doubtHold, outcome{verdict: delivered, status: 200}, "", metrics.FateDelivered},
+		{modeOnce, doubtHold, outcome{verdict: notSent, err: errTest}, waitingDir, metrics.FateWaiting},
+		{modeOnce, doubtHold, status(503), deadDir, metrics.FateDead},
+		{modeOnce, doubtHold, lost, doubtDir, metrics.FateInDoubt},
+		{modeOnce, doubtRetry, lost, doubtDir, metrics.FateInDoubt},
+		{modeOnce, doubtDrop, lost, "", metrics.FateDropped},
+		{modeEffectively, doubtHold, status(503), waitingDir, metrics.FateWaiting},
+		{modeEffectively, doubtHold, status(401), waitingDir, metrics.FateWaiting},
+		{modeEffectively, doubtHold, status(400), waitingDir, metrics.FateWaiting},
+		{modeEffectively, doubtHold, status(404), waitingDir, metrics.FateWaiting},
+		{modeEffectively, doubtHold, status(302), waitingDir, metrics.FateWaiting},
+		{modeEffectively, doubtHold, status(101), waitingDir, metrics.FateWaiting},
+		{modeEffectively, doubtHold, status(410), deadDir, metrics.FateDead},
+		{modeEffectively, doubtHold, abort, deadDir, metrics.FateDead},
+		{modeEffectively, doubtHold, lost, doubtDir, metrics.FateInDoubt},
+		{modeEffectively, doubtRetry, lost, waitingDir, metrics.FateWaiting},
+		{modeEffectively, doubtProbe, lost, doubtDir, metrics.FateInDoubt},
+		{modeEffectively, doubtHold, outcome{verdict: unsendable, err: errTest}, deadDir, metrics.FateDead},
+		{modeAtLeast, doubtHold, lost, waitingDir, metrics.FateWaiting},
+		{modeAtLeast, doubtHold, status(503), waitingDir, metrics.FateWaiting},
 	} {
 		b := newLaneFixture(t, func(s *spec) { sequential(s); s.Delivery, s.InDoubt = c.mode, c.policy })
 		ref := b.startReady()[0]
@@ -109,14 +110,14 @@ func TestRetryAfterSlowsTheLane(t *testing.T) {
 // counts even if it makes a dead letter, because proxies return it during a deploy.
 func TestBreaker(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) {
-		s.Breaker.Failures, s.Retry.Schedule[0], s.Retry.OnStatus = 3, cluster.Duration(24*time.Hour), resources.StatusesOf("5xx")
+		s.Breaker.Failures, s.Retry.Schedule[0], s.Retry.OnStatus = 3, cluster.Duration(24*time.Hour), specs.StatusesOf("5xx")
 	})
 	for i, ref := range b.startReady() {
 		b.finish(ref, []outcome{
 			{verdict: notSent, err: errTest}, {verdict: refused, status: 404, err: errTest}, {verdict: refused, status: 503, err: errTest},
 		}[i])
 	}
-	if refs := b.startReady(); len(refs) > 0 || b.lane.pacer.breakerState(b.now) != resources.BreakerOpen {
+	if refs := b.startReady(); len(refs) > 0 || b.lane.pacer.breakerState(b.now) != metrics.BreakerOpen {
 		t.Errorf("%v was sent while the breaker was open; it is %s", refs, b.lane.pacer.breakerState(b.now))
 	}
 	b.now = b.now.Add(30 * time.Second)
@@ -126,7 +127,7 @@ func TestBreaker(t *testing.T) {
 	}
 	before := b.lane.pacer.breakerState(b.now)
 	b.finish(refs[0], outcome{verdict: delivered, status: 200})
-	if after := b.lane.pacer.breakerState(b.now); before != resources.BreakerTrying || after != resources.BreakerClosed {
+	if after := b.lane.pacer.breakerState(b.now); before != metrics.BreakerTrying || after != metrics.BreakerClosed {
 		t.Errorf("the breaker is %s while it lets one through, and %s after that", before, after)
 	}
 	if refs := b.startReady(); len(refs) != 3 {
@@ -136,7 +137,7 @@ func TestBreaker(t *testing.T) {
 
 // Attempts start no faster than the rate limit.
 func TestRateLimit(t *testing.T) {
-	b := newLaneFixture(t, func(s *spec) { s.Concurrency, s.RateLimit = 100, rateSpec{resources.Rate{N: 2, Per: time.Second}, 3} })
+	b := newLaneFixture(t, func(s *spec) { s.Concurrency, s.RateLimit = 100, rateSpec{specs.Rate{N: 2, Per: time.Second}, 3} })
 	if refs := b.startReady(); len(refs) != 3 {
 		t.Errorf("%d began at once; want the burst of 3", len(refs))
 	}
@@ -217,7 +218,7 @@ func TestDeadLettersAreForgotten(t *testing.T) {
 
 // A 403 is about one event, a 401 about all.
 func TestOneEventIsForbidden(t *testing.T) {
-	for status, want := range map[int]string{403: resources.BreakerClosed, 401: resources.BreakerOpen} {
+	for status, want := range map[int]string{403: metrics.BreakerClosed, 401: metrics.BreakerOpen} {
 		b := newLaneFixture(t, func(*spec) {})
 		b.finish(b.startReady()[0], outcome{verdict: refused, status: status, err: errTest})
 		if got := b.lane.pacer.breakerState(b.now); got != want {

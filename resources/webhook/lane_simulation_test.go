@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // simulation is a log, a ledger and a receiver in memory, with one lane after another as holders stop or crash at
@@ -108,13 +108,13 @@ func (w *simulation) readLedger() ledger {
 }
 
 func (w *simulation) onFate(fate string, d *delivery) {
-	if fate == resources.FateDelivered || fate == resources.FateDead || fate == resources.FateDropped {
+	if fate == metrics.FateDelivered || fate == metrics.FateDead || fate == metrics.FateDropped {
 		w.sent[d.ref].settled = true
 	}
-	if fate == resources.FateInDoubt && !w.faultFree && !w.sent[d.ref].dialed {
+	if fate == metrics.FateInDoubt && !w.faultFree && !w.sent[d.ref].dialed {
 		w.t.Fatalf("%s is in doubt, but has never had a connection", d.ref)
 	}
-	w.sent[d.ref].dropped = w.sent[d.ref].dropped || fate == resources.FateDropped
+	w.sent[d.ref].dropped = w.sent[d.ref].dropped || fate == metrics.FateDropped
 }
 
 // step performs one random action.

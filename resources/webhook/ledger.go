@@ -9,8 +9,9 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/checkpoint"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/resources/internal/natslog"
 )
 
 // The ledger is the state that the holders of a webhook write below state/webhook/<id>/, each fenced by its epoch, so
@@ -78,7 +79,7 @@ type cursor struct {
 	// Lazy means that the run may have skipped events after At; see reader_lazy.go. Older releases omit it.
 	Lazy bool `json:"lazy,omitempty"`
 	// Stream is the checkpoint of a JetStream source. Older releases omit it.
-	Stream checkpoint.Stream `json:"stream,omitzero"`
+	Stream natslog.Checkpoint `json:"stream,omitzero"`
 }
 
 // readingAt returns the position after which the log is read next.
@@ -282,7 +283,7 @@ func (l ledger) inferMatches(s *spec) {
 
 // deriveFate returns the fate of an event that is in the log and has no entry in the ledger. Such an event was
 // delivered if a selection includes it and no note overrides that. read loads the event.
-func (l ledger) deriveFate(id string, e events.Listed, read func() (events.Event, error)) (*Delivery, error) {
+func (l ledger) deriveFate(id string, e eventlog.Listed, read func() (events.Event, error)) (*Delivery, error) {
 	ref, ahead := e.Ref(), l.cursor == nil || e.At.Compare(l.cursor.At) > 0
 	if n, ok := l.notes[ref]; ok && l.history != nil {
 		return n.toDelivery(ref), nil

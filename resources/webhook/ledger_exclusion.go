@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -63,7 +64,7 @@ func (s *selection) liftExclusions(until *events.Position) {
 
 // countSkipped returns how many events at the start of unread, which are after the stored cursor, the holder skips
 // without writing that cursor. unread must be in log order.
-func (l ledger) countSkipped(ctx context.Context, store *lease.Store, unread []events.Listed) (n int, _ error) {
+func (l ledger) countSkipped(ctx context.Context, store *lease.Store, unread []eventlog.Listed) (n int, _ error) {
 	if l.history == nil || !l.cursor.Lazy {
 		return 0, nil
 	}
@@ -84,8 +85,8 @@ func (l ledger) countSkipped(ctx context.Context, store *lease.Store, unread []e
 }
 
 // passIfSkipped moves the cursor of l, in memory, to the event e if the holder skips that without writing the cursor.
-func (l ledger) passIfSkipped(ctx context.Context, store *lease.Store, e events.Listed) error {
-	n, err := l.countSkipped(ctx, store, []events.Listed{e})
+func (l ledger) passIfSkipped(ctx context.Context, store *lease.Store, e eventlog.Listed) error {
+	n, err := l.countSkipped(ctx, store, []eventlog.Listed{e})
 	if n > 0 && e.At.Compare(l.cursor.At) > 0 {
 		l.cursor.At, l.cursor.Behind = e.At, nil
 	}

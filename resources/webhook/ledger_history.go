@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 // selection is the rule by which a webhook selected events from one range of the log. A new selection starts when the
@@ -48,7 +49,7 @@ const (
 
 // matchAny reports whether name matches one of globs.
 func matchAny(globs []string, name string) bool {
-	return slices.ContainsFunc(globs, func(g string) bool { return events.Match(g, name) })
+	return slices.ContainsFunc(globs, func(g string) bool { return eventlog.Match(g, name) })
 }
 
 // findMask returns the mask that excludes an event, or nil.
@@ -62,7 +63,7 @@ func (s *selection) findMask(topic string, at events.Position) *mask {
 }
 
 // classifyEvent applies s to an event in its range of the log, as the holder did, and returns the resulting state.
-func (s *selection) classifyEvent(listed events.Listed, read func() (events.Event, error)) (_ State, reason string, _ error) {
+func (s *selection) classifyEvent(listed eventlog.Listed, read func() (events.Event, error)) (_ State, reason string, _ error) {
 	switch m := s.findMask(listed.Topic, listed.At); {
 	case !matchAny(s.Topics, listed.Topic) || m != nil && m.Others:
 		return Skipped, "the event was published before its topic was added", nil
@@ -174,7 +175,7 @@ func (h *history) listSkips(id string) (ranges []SkippedRange) {
 
 // hasOnlyRule reports whether the event ref was read under the event_types and filter of s, and under no others.
 func (h *history) hasOnlyRule(s *spec, ref string) (wasRead bool) {
-	_, _, at, _ := events.ParseRef(ref)
+	_, _, at, _ := eventlog.ParseRef(ref)
 	for i, sel := range h.Selections {
 		if at.Compare(sel.After) <= 0 || i < len(h.Selections)-1 && at.Compare(sel.Until) > 0 {
 			continue

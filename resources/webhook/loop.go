@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/stall"
-	"github.com/drm-cluster/drm/internal/feed/rates"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/metrics/rates"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
 )
 
 // loop is the event loop of one run of a webhook. Its goroutine owns the lane and the other components. They do their
@@ -35,7 +35,7 @@ type loop struct {
 }
 
 // newLoop returns a loop with an empty lane. The run uses the connection slots conns.
-func newLoop(sc *scope, conns *post.Places) *loop {
+func newLoop(sc *scope, conns *httpclient.Places) *loop {
 	sc.copied, sc.abandoned = make(chan string), make(chan struct{})
 	lp := &loop{
 		scope: sc, admission: newAdmission(sc, conns), status: &statusReporter{scope: sc},
@@ -88,11 +88,11 @@ func (lp *loop) run() error {
 	for {
 		lp.batchResults()
 		now := time.Now()
-		if resources.Ended(lp.claim.Held) { // no clock is needed here: etcd fences writes, and package post fences requests
-			return resources.Cause(lp.claim.Held)
+		if fence.Ended(lp.claim.Held) { // no clock is needed here: etcd fences writes, and package httpclient fences requests
+			return fence.Cause(lp.claim.Held)
 		}
 		var stopping error
-		if resources.Ended(lp.ctx) {
+		if fence.Ended(lp.ctx) {
 			stopping = context.Cause(lp.ctx)
 		}
 		var wake time.Time
@@ -257,7 +257,7 @@ func (lp *loop) probe(d *delivery) {
 		switch {
 		case err == nil:
 			result, err = lp.sender.probe(lp.claim.Held, e, lp.claim.Epoch)
-		case !errors.Is(err, events.ErrGone):
+		case !errors.Is(err, eventlog.ErrGone):
 			lp.results <- attemptResult{delivery: d, isProbe: true, unsentErr: err}
 			return
 		}
@@ -278,11 +278,11 @@ func (lp *loop) handleResult(r attemptResult) {
 	}
 	wasFailing, failingSince := lp.lane.pacer.failures > 0, lp.lane.pacer.failingSince
 	switch {
-	case resources.Ended(lp.claim.Held):
+	case fence.Ended(lp.claim.Held):
 		// The outcome can't be written to the ledger; reportUnrecorded passes it on.
 	case errors.Is(r.unsentErr, errStopped):
 		lp.lane.withdraw(r.delivery, now)
-	case errors.Is(r.unsentErr, events.ErrGone):
+	case errors.Is(r.unsentErr, eventlog.ErrGone):
 		lp.handleGone(r.delivery, now)
 	case errors.Is(r.unsentErr, errWithheld):
 		lp.lane.withhold(r.delivery, r.unsentErr, now)

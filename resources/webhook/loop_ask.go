@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/cloudevent"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
 )
 
 // The events of a replay are looked up first, so that its result can say which are gone or withheld. Safety doesn't
@@ -120,7 +120,7 @@ type finishedTest struct {
 func (lp *loop) startTest(ask state.Ask, t testAsk) {
 	e := events.Event{
 		Topic: "drm.test", ID: t.ID, Type: cmp.Or(t.Type, "drm.test"), Source: "drm/" + lp.claim.Key.String(), Time: time.Now().UTC(),
-		ContentType: resources.ContentJSON, Data: t.Data,
+		ContentType: cloudevent.ContentJSON, Data: t.Data,
 	}
 	if e.Data == nil {
 		e.Data = []byte(`{"test":true}`)

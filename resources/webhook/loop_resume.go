@@ -9,7 +9,8 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/state"
 )
 
 // The reasons why a webhook doesn't continue where a removed one of its name has stopped.
@@ -114,7 +115,7 @@ func (lp *loop) hasEvents(s skip, old []string) (found bool, err error) {
 	if lp.spec.Source.jetstream != nil {
 		return s.After.Rev < s.Until.Rev, nil
 	}
-	err = lp.log.List(lp.claim.Held, lp.spec.Topics, func(e events.Listed) error {
+	err = lp.log.List(lp.claim.Held, lp.spec.Topics, func(e eventlog.Listed) error {
 		found = found || s.contains(e.At) && matchAny(old, e.Topic)
 		return nil
 	})

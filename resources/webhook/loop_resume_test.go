@@ -11,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
@@ -137,9 +138,9 @@ func TestWebhookThatIsPrunedBeforeItRuns(t *testing.T) {
 // replayPositions replays a range of the log as drm replay does.
 func replayPositions(ctx context.Context, t testing.TB, store *lease.Store, since, until string) {
 	t.Helper()
-	statetest.Put(t, store, cluster.NodePath("n"), `{"reads": ["`+events.Form+`"]}`)
-	after, _ := events.ParsePosition(since)
-	last, _ := events.ParsePosition(until)
+	statetest.Put(t, store, cluster.NodePath("n"), `{"reads": ["`+eventlog.FormOwnID+`"]}`)
+	after, _ := eventlog.ParsePosition(since)
+	last, _ := eventlog.ParsePosition(until)
 	operator := NewOperator(store)
 	plan, err := operator.Plan(ctx, "w", Replay, Choice{After: &after, Until: &last})
 	if err == nil {
@@ -166,7 +167,7 @@ func TestDuringTheReplayOfARange(t *testing.T) {
 			var at [4]events.Position
 			for i := range at {
 				fate, _ := operator.Find(r.ctx, "w", eventID(i))
-				_, _, at[i], _ = events.ParseRef(fate.Event)
+				_, _, at[i], _ = eventlog.ParseRef(fate.Event)
 			}
 			_, c := r.ledger("w")
 			c.At, c.Rerun = at[0], &replayRange{Until: at[1], Taken: at[3]}
@@ -223,7 +224,7 @@ func TestSkippedEventsAreShownUntilTheyAreReplayed(t *testing.T) {
 	if err != nil || fate.State != Skipped || skipped.Replay != command || !strings.HasSuffix(fate.Reason, command) || !strings.HasSuffix(status.Error(), command) {
 		t.Errorf("the event is %+v (%v), the range %+v and the status %v; want each to name %s", fate, err, skipped, status, command)
 	}
-	_, _, middle, _ := events.ParseRef(fate.Event)
+	_, _, middle, _ := eventlog.ParseRef(fate.Event)
 	for _, left := range []int{2, 0} { // first the last event, then what the range says
 		if left > 0 {
 			skipped.After = middle.String()

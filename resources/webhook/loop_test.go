@@ -19,13 +19,15 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/natsconn"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/natsconn"
 )
 
 // nodeFixture has the parts of a node that webhooks need, on a real etcd, and collects the reported conditions.
@@ -43,7 +45,7 @@ func newNodeFixture(t testing.TB) *nodeFixture {
 	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints()})
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	s := &nodeFixture{t: t, ctx: ctx, store: store, conditions: make(chan cluster.Condition, 1000), lags: make(chan time.Duration, 1000)}
-	log, clients := events.Open(store, events.Options{}), post.NewClients(&resources.Guard{AllowLoopback: true})
+	log, clients := eventlog.Open(store, eventlog.Options{}), httpclient.NewClients(&egress.Guard{AllowLoopback: true})
 	t.Cleanup(clients.Close)
 	var running sync.WaitGroup
 	t.Cleanup(func() { cancel(); running.Wait() })
@@ -55,8 +57,8 @@ func newNodeFixture(t testing.TB) *nodeFixture {
 		}
 	})
 	running.Go(func() { _ = log.Run(ctx) })
-	nats := natsconn.New(natsconn.Options{Guard: &resources.Guard{AllowLoopback: true}})
-	s.runner = New(Options{Log: log, Book: book, Clients: clients, NATS: nats, Meter: resources.Meter{Lags: func(d time.Duration) { s.lags <- d }}})
+	nats := natsconn.New(natsconn.Options{Guard: &egress.Guard{AllowLoopback: true}})
+	s.runner = New(Options{Log: log, Book: book, Clients: clients, NATS: nats, Meter: metrics.Meter{Lags: func(d time.Duration) { s.lags <- d }}})
 	return s
 }
 

@@ -13,9 +13,10 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // LossRecorder stores with each webhook the events that trim is about to take from it. It serves one run of trim,
@@ -23,13 +24,13 @@ import (
 type LossRecorder struct {
 	store    *lease.Store
 	fence    cluster.Guard
-	meter    resources.Meter
+	meter    metrics.Meter
 	logger   *slog.Logger
 	unstored map[string]trimmedRecord // by the webhook's id
 }
 
 // NewLossRecorder returns a LossRecorder that writes only while fence holds.
-func NewLossRecorder(store *lease.Store, fence cluster.Guard, meter resources.Meter, logger *slog.Logger) *LossRecorder {
+func NewLossRecorder(store *lease.Store, fence cluster.Guard, meter metrics.Meter, logger *slog.Logger) *LossRecorder {
 	return &LossRecorder{store, fence, meter, logger, map[string]trimmedRecord{}}
 }
 
@@ -50,7 +51,7 @@ const eventsPerRead = 32
 // a webhook whose last loss has the same batch. readers has the ids of the webhooks that may need each topic, and
 // entries has the ledger entries that refer to each ref, as id/name. It returns how many webhooks lose events.
 // Call Flush before the events are deleted.
-func (r *LossRecorder) Count(ctx context.Context, batch, reason string, deleted []events.Listed, readers, entries map[string][]string) (affected int, _ error) {
+func (r *LossRecorder) Count(ctx context.Context, batch, reason string, deleted []eventlog.Listed, readers, entries map[string][]string) (affected int, _ error) {
 	all, unsettled := map[string]*subscriber{}, map[string][]string{}
 	for _, e := range deleted {
 		for _, id := range readers[e.Topic] {
@@ -98,7 +99,7 @@ func (r *LossRecorder) Count(ctx context.Context, batch, reason string, deleted 
 
 // countIfUnread counts e if the webhook has not consumed it and would select it. The content of e is element i of the
 // result of read. An event counts if its filter can't be evaluated.
-func (s *subscriber) countIfUnread(e events.Listed, i int, read func() ([]*events.Event, error)) error {
+func (s *subscriber) countIfUnread(e eventlog.Listed, i int, read func() ([]*events.Event, error)) error {
 	if !slices.ContainsFunc(s.needs, func(n Need) bool { return e.At.Compare(n.After) > 0 && matchAny(n.Topics, e.Topic) }) {
 		return nil
 	}
@@ -121,7 +122,7 @@ func (s *subscriber) countIfUnread(e events.Listed, i int, read func() ([]*event
 }
 
 // readEvents returns the listed events, with nil for each one that is gone.
-func readEvents(ctx context.Context, store *lease.Store, listed []events.Listed) ([]*events.Event, error) {
+func readEvents(ctx context.Context, store *lease.Store, listed []eventlog.Listed) ([]*events.Event, error) {
 	paths, found := make([]string, len(listed)), make([]*events.Event, len(listed))
 	for i, e := range listed {
 		paths[i] = e.Path
@@ -129,7 +130,7 @@ func readEvents(ctx context.Context, store *lease.Store, listed []events.Listed)
 	records, err := store.Read(ctx, paths...)
 	for i, rec := range records {
 		if !rec.Deleted && rec.Rev == listed[i].At.Rev {
-			found[i] = new(events.FromRecord(rec))
+			found[i] = new(eventlog.FromRecord(rec))
 		}
 	}
 	return found, err

@@ -14,8 +14,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/feed/notice"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/resources/internal/notice"
 )
 
 // deleteEvents deletes n events, numbered from from, and waits until the node's log has seen that.
@@ -34,9 +35,9 @@ func (r *rig) deleteEvents(from, n int) {
 // recordTrim counts all stored events for the webhook w, as trim does before it deletes them.
 func (r *rig) recordTrim(batch string) {
 	r.t.Helper()
-	var all []events.Listed
+	var all []eventlog.Listed
 	recorder := NewLossRecorder(r.store, cluster.Guard{Path: "absent"}, r.runner.meter, r.runner.logger)
-	err := events.List(r.ctx, r.store, []string{"t"}, func(e events.Listed) error { all = append(all, e); return nil })
+	err := eventlog.List(r.ctx, r.store, []string{"t"}, func(e eventlog.Listed) error { all = append(all, e); return nil })
 	_, countErr := recorder.Count(r.ctx, batch, "trimmed", all, map[string][]string{"t": {"w"}}, nil)
 	if err := errors.Join(err, countErr, recorder.Flush(r.ctx)); err != nil {
 		r.t.Fatal(err)
@@ -175,7 +176,7 @@ func (streamGapError) CountLost() int  { return 100 }
 func TestOnlyTopicsReportAGapAgain(t *testing.T) {
 	l := newLaneFixture(t, sequential).lane
 	newGap := func(to int64) error {
-		return &events.GapError{From: events.Position{Rev: 10}, To: events.Position{Rev: to}}
+		return &eventlog.GapError{From: events.Position{Rev: 10}, To: events.Position{Rev: to}}
 	}
 	for i, step := range []struct {
 		err               error
@@ -185,7 +186,7 @@ func TestOnlyTopicsReportAGapAgain(t *testing.T) {
 		{&topicGapError{error: newGap(14), size: 5}, 5, 0},
 		{&topicGapError{error: newGap(19), size: 10}, 5, 1},
 		{streamGapError{newGap(19)}, 105, 1},
-		{events.ErrAnother, 105, 2},
+		{eventlog.ErrAnother, 105, 2},
 	} {
 		l.losses.counted = l.losses.own.To // as after a restart
 		l.countGap(step.err, time.Now())

@@ -15,8 +15,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/state"
 )
 
 // Errors that callers of Operator can test for.
@@ -43,8 +44,8 @@ func (o *Operator) Look(ctx context.Context, id string) (Deliveries, error) {
 		return d, err
 	}
 	d.Backlog = new(int)
-	next := events.NewWindow(2*maxLazySkips, func(a, b events.Listed) int { return a.At.Compare(b.At) })
-	err = events.List(ctx, o.store, d.Topics, func(e events.Listed) error {
+	next := eventlog.NewWindow(2*maxLazySkips, func(a, b eventlog.Listed) int { return a.At.Compare(b.At) })
+	err = eventlog.List(ctx, o.store, d.Topics, func(e eventlog.Listed) error {
 		if e.At.Compare(d.position) > 0 {
 			*d.Backlog++
 			next.Add(e)
@@ -264,7 +265,7 @@ func (d *Deliveries) Narrow(states []State, since time.Time, limit int) (left in
 
 // eventName converts a ref to topic/id. It returns a malformed ref unchanged.
 func eventName(ref string) string {
-	topic, id, _, err := events.ParseRef(ref)
+	topic, id, _, err := eventlog.ParseRef(ref)
 	if err != nil {
 		return ref
 	}
@@ -326,8 +327,8 @@ func (o *Operator) findSettledFate(ctx context.Context, id string, l ledger, top
 	if topic, _, ok := strings.Cut(name, "/"); ok && len(topics) > 0 && events.CheckTopic(topic) == nil {
 		topics = []string{topic} // even if the webhook never had it
 	}
-	var logged []events.Listed
-	err := events.List(ctx, o.store, topics, func(e events.Listed) error {
+	var logged []eventlog.Listed
+	err := eventlog.List(ctx, o.store, topics, func(e eventlog.Listed) error {
 		if nameMatches(name, e.Ref()) {
 			logged = append(logged, e)
 		}
@@ -336,7 +337,7 @@ func (o *Operator) findSettledFate(ctx context.Context, id string, l ledger, top
 	if err != nil {
 		return nil, err
 	}
-	e, err := findByName(name, logged, events.Listed.Ref)
+	e, err := findByName(name, logged, eventlog.Listed.Ref)
 	switch {
 	case err != nil:
 		return nil, err
@@ -344,7 +345,7 @@ func (o *Operator) findSettledFate(ctx context.Context, id string, l ledger, top
 		if err := l.passIfSkipped(ctx, o.store, *e); err != nil {
 			return nil, err
 		}
-		return l.deriveFate(id, *e, func() (events.Event, error) { return events.Read(ctx, o.store, *e) })
+		return l.deriveFate(id, *e, func() (events.Event, error) { return eventlog.Read(ctx, o.store, *e) })
 	}
 	ref, err := findByName(name, slices.Sorted(maps.Keys(l.notes)), func(ref string) string { return ref })
 	switch {
@@ -422,7 +423,7 @@ const maxListedTopics = 32
 func (o *Operator) markGone(ctx context.Context, l ledger, all []Delivery) error {
 	missing, topics := map[string]bool{}, []string{}
 	for _, d := range all {
-		if topic, _, _, err := events.ParseRef(d.Event); err == nil && d.State != Sending && l.cursor != nil && len(l.cursor.Topics) > 0 {
+		if topic, _, _, err := eventlog.ParseRef(d.Event); err == nil && d.State != Sending && l.cursor != nil && len(l.cursor.Topics) > 0 {
 			missing[d.Event], topics = true, append(topics, topic)
 		}
 	}
@@ -430,7 +431,7 @@ func (o *Operator) markGone(ctx context.Context, l ledger, all []Delivery) error
 	if topics = slices.Compact(topics); len(topics) > maxListedTopics {
 		topics = []string{"*"}
 	}
-	err := events.List(ctx, o.store, topics, func(e events.Listed) error {
+	err := eventlog.List(ctx, o.store, topics, func(e eventlog.Listed) error {
 		delete(missing, e.Ref())
 		return nil
 	})

@@ -10,8 +10,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/nearest"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/nearest"
 )
 
 // Choice selects the events to replay or drop, in exactly one of three ways: by name, by state, or, for a replay, by a
@@ -122,7 +123,7 @@ func (o *Operator) planRange(ctx context.Context, p *Plan, d Deliveries, c Choic
 		if end.time.IsZero() {
 			continue
 		}
-		found, err := events.Since(ctx, o.store, d.Topics, end.time)
+		found, err := eventlog.Since(ctx, o.store, d.Topics, end.time)
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrWrong, err)
 		}
@@ -133,7 +134,7 @@ func (o *Operator) planRange(ctx context.Context, p *Plan, d Deliveries, c Choic
 	}
 	last := d.furthest
 	if c.Until != nil {
-		if !events.AllRead(ctx, o.store) {
+		if !eventlog.AllRead(ctx, o.store) {
 			return fmt.Errorf("%w: a node runs an older release, which would replay to the end of the log; upgrade it first, or name events", ErrWrong)
 		}
 		p.Until = c.Until.String()
@@ -146,7 +147,7 @@ func (o *Operator) planRange(ctx context.Context, p *Plan, d Deliveries, c Choic
 		p.Again = int(max(0, last.Rev-c.After.Rev))
 		return nil
 	}
-	err := events.List(ctx, o.store, d.Topics, func(l events.Listed) error {
+	err := eventlog.List(ctx, o.store, d.Topics, func(l eventlog.Listed) error {
 		if l.At.Compare(*c.After) > 0 && l.At.Compare(last) <= 0 {
 			p.Again++
 		}
@@ -216,15 +217,15 @@ const maxSuggestionCandidates = 10_000
 func (o *Operator) planSettled(ctx context.Context, p *Plan, d Deliveries, names, candidates []string) error {
 	if len(d.Topics) == 0 {
 		for _, name := range names {
-			if _, _, _, err := events.ParseRef(name); err != nil {
+			if _, _, _, err := eventlog.ParseRef(name); err != nil {
 				return noEventError(name, candidates, "the webhook has no record of it, and its source is outside etcd; name a delivered event by its ref, as drm deliveries -o json shows it")
 			}
 			p.addEvent(Delivery{Event: name})
 		}
 		return nil
 	}
-	logged := map[string][]events.Listed{}
-	err := events.List(ctx, o.store, d.Topics, func(l events.Listed) error {
+	logged := map[string][]eventlog.Listed{}
+	err := eventlog.List(ctx, o.store, d.Topics, func(l eventlog.Listed) error {
 		for _, name := range names {
 			if nameMatches(name, l.Ref()) {
 				logged[name] = append(logged[name], l)
@@ -239,8 +240,8 @@ func (o *Operator) planSettled(ctx context.Context, p *Plan, d Deliveries, names
 		if err != nil {
 			return err
 		}
-		var found *events.Listed
-		if found, err = findByName(name, logged[name], events.Listed.Ref); err == nil && found == nil {
+		var found *eventlog.Listed
+		if found, err = findByName(name, logged[name], eventlog.Listed.Ref); err == nil && found == nil {
 			err = noEventError(name, candidates, "it is neither in the log nor in the webhook's records")
 		}
 		switch {
@@ -295,7 +296,7 @@ func findByName[T any](name string, candidates []T, ref func(T) string) (found *
 
 // nameMatches reports whether name is the id, the topic/id or the ref of the event ref.
 func nameMatches(name, ref string) bool {
-	topic, id, _, err := events.ParseRef(ref)
+	topic, id, _, err := eventlog.ParseRef(ref)
 	return name == ref || err == nil && (name == id || name == topic+"/"+id)
 }
 
@@ -343,11 +344,11 @@ func (o *Operator) excludeWithheld(ctx context.Context, p *Plan, l ledger, c Cho
 		}
 	}
 	get := func(ctx context.Context, ref string) (events.Event, error) {
-		topic, id, at, err := events.ParseRef(ref)
+		topic, id, at, err := eventlog.ParseRef(ref)
 		if err != nil || s.Source.jetstream != nil {
 			return events.Event{}, errors.ErrUnsupported
 		}
-		return events.Read(ctx, o.store, events.Listed{Topic: topic, ID: id, At: at, Path: events.Root + at.Name})
+		return eventlog.Read(ctx, o.store, eventlog.Listed{Topic: topic, ID: id, At: at, Path: eventlog.Root + at.Name})
 	}
 	found := s.lookUp(ctx, get, slices.DeleteFunc(all, s.hasSelected))
 	p.Events = slices.DeleteFunc(p.Events, func(e Delivery) bool { return found.withheld[e.Event] != nil })

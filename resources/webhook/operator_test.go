@@ -10,9 +10,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/state"
 )
 
 // operatorFixture is an Operator on a real etcd.

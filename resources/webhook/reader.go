@@ -12,9 +12,11 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/stall"
-	"github.com/drm-cluster/drm/internal/feed/checkpoint"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/natslog"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/natslog"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
 )
 
 // reader reads events from the source, one batch at a time on another goroutine, and queues the selected ones in the
@@ -33,7 +35,7 @@ type reader struct {
 
 	lastErr    error     // why the source can't be read at present
 	retryAt    time.Time // when to read again after lastErr, or zero
-	backoff    resources.Backoff
+	backoff    pacing.Backoff
 	unanswered stall.Streak // of the reads from JetStream
 
 	use       memoryUse
@@ -47,7 +49,7 @@ type reader struct {
 type readResult struct {
 	events     []events.Event
 	err        error
-	checkpoint *checkpoint.Stream // of a stream that could be read
+	checkpoint *natslog.Checkpoint // of a stream that could be read
 }
 
 func newReader(sc *scope, l *lane, onGap func(error)) *reader {
@@ -58,7 +60,7 @@ func newReader(sc *scope, l *lane, onGap func(error)) *reader {
 	}
 	return &reader{
 		scope: sc, lane: l, onGap: onGap, results: make(chan readResult, 1), pacer: limit.NewPacer(sc.ctx), cursorDue: cursorDue,
-		backoff: resources.Backoff{Initial: 100 * time.Millisecond, Max: 30 * time.Second}, streamReading: streamReading{stream: stream},
+		backoff: pacing.Backoff{Initial: 100 * time.Millisecond, Max: 30 * time.Second}, streamReading: streamReading{stream: stream},
 	}
 }
 
@@ -141,13 +143,13 @@ func (r *reader) handleResult(res readResult) error {
 	r.adoptSkips()
 	r.finishRead(res)
 	switch {
-	case r.lane.needsSeek || res.err != nil && res.checkpoint == nil && resources.Cause(r.ctx) != nil:
+	case r.lane.needsSeek || res.err != nil && res.checkpoint == nil && fence.Cause(r.ctx) != nil:
 		return nil // the events will be read again
-	case errors.Is(res.err, events.ErrClosed):
+	case errors.Is(res.err, eventlog.ErrClosed):
 		return fmt.Errorf("read events: %w", res.err)
-	case errors.Is(res.err, events.ErrGap), errors.Is(res.err, events.ErrAnother):
+	case errors.Is(res.err, eventlog.ErrGap), errors.Is(res.err, eventlog.ErrAnother):
 		r.onGap(res.err)
-		if errors.Is(res.err, events.ErrAnother) {
+		if errors.Is(res.err, eventlog.ErrAnother) {
 			r.lane.restartLog(res.err)
 		}
 		return nil
@@ -210,10 +212,10 @@ type source interface {
 	// Seek makes Next continue after a position.
 	Seek(after events.Position)
 	// Next blocks until there is an event, and returns up to most events in log order. It may return an event again
-	// until that is acknowledged. events.ErrGap and events.ErrAnother are returned once, and events.ErrClosed is final.
-	// After any other error, Next may be called again.
+	// until that is acknowledged. eventlog.ErrGap and eventlog.ErrAnother are returned once, and eventlog.ErrClosed is
+	// final. After any other error, Next may be called again.
 	Next(ctx context.Context, most int) ([]events.Event, error)
-	// Get returns the event with the given ref, or events.ErrGone.
+	// Get returns the event with the given ref, or eventlog.ErrGone.
 	Get(ctx context.Context, ref string) (events.Event, error)
 	// Close releases everything that Seek has started.
 	Close()
@@ -228,10 +230,10 @@ type acker interface {
 
 // topicSource implements source with the cluster's topics.
 type topicSource struct {
-	*events.Log
+	*eventlog.Log
 	names        []string
 	key          cluster.Key // of the webhook
-	subscription *events.Feed
+	subscription *eventlog.Feed
 }
 
 // Origin implements source. It returns the position at which the webhook was created, so that no event published since
@@ -271,17 +273,17 @@ func (s *sourceSpec) UnmarshalJSON(b []byte) error {
 		Type any `json:"type"`
 	}
 	if err := json.Unmarshal(b, &head); err != nil || head.Type != sourceJetStream {
-		return resources.Wrong("type", fmt.Sprintf("must be %q, the only supported type; for the cluster's own events, use topics instead of source", sourceJetStream))
+		return specs.Wrong("type", fmt.Sprintf("must be %q, the only supported type; for the cluster's own events, use topics instead of source", sourceJetStream))
 	}
 	s.jetstream = &natslog.Spec{}
-	return resources.Decode(b, s.jetstream)
+	return specs.Decode(b, s.jetstream)
 }
 
 func (s sourceSpec) check() error {
 	if s.jetstream == nil {
 		return nil
 	}
-	return resources.Within("source", s.jetstream.Check())
+	return specs.Within("source", s.jetstream.Check())
 }
 
 const sourceJetStream = "jetstream"

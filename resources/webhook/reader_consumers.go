@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/feed/durable"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/natslog"
 )
 
 // removalDelay is the delay before a run's second attempt to delete the consumer of an earlier source. The first may
@@ -20,21 +20,21 @@ const removalDelay = 3 * time.Second
 
 // consumerRecords is what a reader knows about the webhook's JetStream consumers.
 type consumerRecords struct {
-	owner   string                    // see durable.Record; the same in all records
-	earlier map[string]durable.Record // of earlier sources, by name, until their removal starts
-	removed chan string               // the names of the records to delete
-	cancel  context.CancelFunc        // ends the removals; nil until they start
+	owner   string                            // see natslog.ConsumerRecord; the same in all records
+	earlier map[string]natslog.ConsumerRecord // of earlier sources, by name, until their removal starts
+	removed chan string                       // the names of the records to delete
+	cancel  context.CancelFunc                // ends the removals; nil until they start
 }
 
 // restore loads the records from a webhook's state. A malformed one is left to trim.
 func (c *consumerRecords) restore(records []state.Record) {
 	for _, rec := range records {
-		var r durable.Record
-		if !strings.HasPrefix(rec.Name, durable.Dir) || json.Unmarshal(rec.Value, &r) != nil {
+		var r natslog.ConsumerRecord
+		if !strings.HasPrefix(rec.Name, natslog.ConsumersDir) || json.Unmarshal(rec.Value, &r) != nil {
 			continue
 		}
 		if c.earlier == nil {
-			c.earlier = map[string]durable.Record{}
+			c.earlier = map[string]natslog.ConsumerRecord{}
 		}
 		c.earlier[rec.Name], c.owner = r, r.Owner
 	}
@@ -49,7 +49,7 @@ func (r *reader) recordConsumer(spec []byte) error {
 	}
 	c := &r.consumers
 	c.owner = cmp.Or(c.owner, rand.Text())
-	record := durable.NewRecord(r.claim.Key, spec, c.owner)
+	record := natslog.NewConsumerRecord(r.claim.Key, spec, c.owner)
 	name, value := record.Name(), mustMarshal(record)
 	stored := c.earlier[name]
 	delete(c.earlier, name)
@@ -79,12 +79,12 @@ func (r *reader) startRemovals() {
 }
 
 // removeConsumer tries to delete a consumer until that succeeds, the attempts are used up, or ctx ends.
-func (r *reader) removeConsumer(ctx context.Context, record durable.Record) {
+func (r *reader) removeConsumer(ctx context.Context, record natslog.ConsumerRecord) {
 	for delay := removalDelay; ; delay *= 20 {
-		remover := durable.Remover{Conns: r.nats, Store: r.book.Store(), Logger: r.logger, Successor: r.stream}
-		err := remover.Remove(ctx, r.claim.Key, record, func() error { return resources.Cause(r.claim.Held) })
+		remover := natslog.Remover{Conns: r.nats, Store: r.book.Store(), Logger: r.logger, Successor: r.stream}
+		err := remover.Remove(ctx, r.claim.Key, record, func() error { return fence.Cause(r.claim.Held) })
 		record.Attempts++
-		if err == nil || record.Attempts >= durable.MaxAttempts || resources.Wait(ctx, delay) != nil {
+		if err == nil || record.Attempts >= natslog.MaxRemovalAttempts || fence.Wait(ctx, delay) != nil {
 			return
 		}
 	}

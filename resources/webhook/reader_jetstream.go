@@ -8,7 +8,8 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/resources/natslog"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/resources/internal/natslog"
 )
 
 // lastSurveyTimeout is how long a run that stops waits for its last look at the stream.
@@ -25,7 +26,7 @@ type streamReading struct {
 // pollStream reads up to count events, or only surveys the stream if count is 0. It runs on the read's goroutine.
 func (r *reader) pollStream(ctx context.Context, count int, consumed events.Position) readResult {
 	batch, reached, err := r.stream.Poll(ctx, count, consumed)
-	if err != nil && !errors.Is(err, events.ErrGap) {
+	if err != nil && !errors.Is(err, eventlog.ErrGap) {
 		return readResult{err: err}
 	}
 	return readResult{events: batch, err: err, checkpoint: &reached}

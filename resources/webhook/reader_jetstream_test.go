@@ -21,12 +21,13 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/footprint"
-	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/internal/testing/natstest"
 	"github.com/drm-cluster/drm/internal/testing/wait"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/metrics/rates"
+	"github.com/drm-cluster/drm/resources/internal/fence"
 )
 
 // streamFixture is a nodeFixture whose webhook delivers a JetStream stream.
@@ -261,7 +262,7 @@ func TestJetStreamOutage(t *testing.T) {
 	s.nats.Start(t)
 	s.awaitPosts(1)
 	l := s.awaitLedger("delivered", 0, func(l ledger) bool { return len(l.cursor.Flight)+len(l.entries[waitingDir]) == 0 })
-	if len(l.entries[deadDir]) > 0 || resources.Cause(s.ctx) != nil {
+	if len(l.entries[deadDir]) > 0 || fence.Cause(s.ctx) != nil {
 		t.Errorf("dead letters: %v", l.entries[deadDir])
 	}
 }
@@ -369,7 +370,7 @@ func BenchmarkSources(b *testing.B) {
 	b.Run("topics", func(b *testing.B) {
 		s := newNodeFixture(b)
 		s.runner.meter.Lags = nil // nothing receives them here
-		p := events.NewPublisher(s.store)
+		p := eventlog.NewPublisher(s.store)
 		benchPublish(b, func() error {
 			return p.Publish(s.ctx, []events.Event{{Topic: "t", Data: data}})[0].Err
 		})

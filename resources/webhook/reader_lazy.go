@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/base/inventory"
+	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 // When thousands of webhooks share a topic, nearly all of them skip each event. The goroutine of the read does that
 // without waking the loop, and the cursor is lazy: it is written with the next delivery, operator request or stop, and
 // otherwise
 //
-//   - before it is so far behind that trim or backpressure would notice (inventory.Slack), or by maxLazySkips, and
+//   - before it is so far behind that trim or backpressure would notice (eventlog.Slack), or by maxLazySkips, and
 //   - when it is the oldest of its topic on this node and the topic has its turn. So a few cursors are all written within
 //     seconds, and a publisher that a node with other limits has refused can soon continue.
 //
@@ -41,7 +41,7 @@ type lag struct {
 }
 
 // exceeds reports whether the lag has used up the slack that it shares with the given number of topics.
-func (g *lag) exceeds(s inventory.Slack, topics int64, now time.Time) bool {
+func (g *lag) exceeds(s eventlog.Slack, topics int64, now time.Time) bool {
 	reaches := func(value, limit int64) bool { return float64(value) >= g.tolerance*float64(limit) }
 	return reaches(g.events, min(maxLazySkips, s.Backlog, s.Events/topics)) || reaches(g.bytes, s.Bytes/topics) ||
 		reaches(int64(now.Sub(g.since)), int64(s.Age))
@@ -59,18 +59,18 @@ func (d dueSignal) notify() {
 
 // lazyCursors decides when the lazy cursors of a node are written. It is safe for concurrent use.
 type lazyCursors struct {
-	findSlack func() inventory.Slack
+	findSlack func() eventlog.Slack
 
 	mu        sync.Mutex
 	lags      map[dueSignal]*lag
 	isPlanned bool // a review is planned or in progress
 
 	// Only review uses these.
-	slack   inventory.Slack
+	slack   eventlog.Slack
 	reviews int
 }
 
-func newLazyCursors(findSlack func() inventory.Slack) *lazyCursors {
+func newLazyCursors(findSlack func() eventlog.Slack) *lazyCursors {
 	return &lazyCursors{findSlack: findSlack, lags: map[dueSignal]*lag{}}
 }
 

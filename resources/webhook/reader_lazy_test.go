@@ -8,25 +8,25 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/base/inventory"
+	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 func TestLazyCursorsAreWrittenRarelyButWithinTheSlack(t *testing.T) {
 	const none, seconds = math.MaxInt64, 100
 	e := orderEvent()
 	for name, test := range map[string]struct {
-		slack                   inventory.Slack
+		slack                   eventlog.Slack
 		runs, maxLag, maxWrites int
 	}{
-		"alone":   {inventory.Slack{Age: none, Backlog: none, Events: none, Bytes: none}, 1, 1, seconds},
-		"crowd":   {inventory.Slack{Age: none, Backlog: none, Events: none, Bytes: none}, 500, seconds, seconds / crowdSize},
-		"age":     {inventory.Slack{Age: 40 * time.Second, Backlog: none, Events: none, Bytes: none}, 500, 40, 2000},
-		"backlog": {inventory.Slack{Age: none, Backlog: 40, Events: none, Bytes: none}, 500, 40, 2000},
-		"events":  {inventory.Slack{Age: none, Backlog: none, Events: 40, Bytes: none}, 500, 40, 2000},
-		"bytes":   {inventory.Slack{Age: none, Backlog: none, Events: none, Bytes: 40 * measureEvent(&e)}, 500, 40, 2000},
+		"alone":   {eventlog.Slack{Age: none, Backlog: none, Events: none, Bytes: none}, 1, 1, seconds},
+		"crowd":   {eventlog.Slack{Age: none, Backlog: none, Events: none, Bytes: none}, 500, seconds, seconds / crowdSize},
+		"age":     {eventlog.Slack{Age: 40 * time.Second, Backlog: none, Events: none, Bytes: none}, 500, 40, 2000},
+		"backlog": {eventlog.Slack{Age: none, Backlog: 40, Events: none, Bytes: none}, 500, 40, 2000},
+		"events":  {eventlog.Slack{Age: none, Backlog: none, Events: 40, Bytes: none}, 500, 40, 2000},
+		"bytes":   {eventlog.Slack{Age: none, Backlog: none, Events: none, Bytes: 40 * measureEvent(&e)}, 500, 40, 2000},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c, lags := newLazyCursors(func() inventory.Slack { return test.slack }), map[dueSignal]int{}
+			c, lags := newLazyCursors(func() eventlog.Slack { return test.slack }), map[dueSignal]int{}
 			for range test.runs {
 				lags[make(dueSignal, 1)] = 0
 			}

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/feed/expr"
+	"github.com/drm-cluster/drm/resources/internal/expr"
 )
 
 // generationBytes limits each generation of a parseCache. For a filter on one short member, that is about 3,000 events,
@@ -62,7 +62,7 @@ func (c *parseCache) findParse(key parseKey, data []byte, members []string) func
 	}
 	c.newer[key] = sync.OnceValue(func() any {
 		const entryBytes = 200
-		value := expr.ParseData(data, members)
+		value := expr.ParseMembers(data, members)
 		size := entryBytes + measureParsed(value)
 		c.mu.Lock()
 		defer c.mu.Unlock()

@@ -8,11 +8,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/build"
-	"github.com/drm-cluster/drm/internal/feed/sample"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/internal/base/cloudevent"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/sample"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 func init() { sample.Register(Kind, runSample) }
@@ -30,13 +31,13 @@ func runSample(ctx context.Context, run *sample.Run) error {
 	run.Observe(s)
 	cache := tokens.NewCache(ctx, run.Book, run.Claim)
 	defer cache.Close()
-	sender, topic := newSender(s, post.NewClients(nil), cache, "drm/"+build.Current().Version, "drm"), "sample"
+	sender, topic := newSender(s, httpclient.NewClients(nil), cache, "drm/"+build.Current().Version, "drm"), "sample"
 	if len(s.Topics) > 0 {
 		topic = strings.ReplaceAll(s.Topics[0], "*", topic)
 	}
 	for n, message := range messages {
-		e := events.OfMessage(topic, int64(n+1), nil, message)
-		e.Call(cmp.Or(events.IDOf(e.OwnID), fmt.Sprint("sample-", n+1)))
+		e := eventlog.OfMessage(topic, int64(n+1), nil, message)
+		eventlog.AssignID(&e, cmp.Or(cloudevent.IDOf(e.OwnID), fmt.Sprint("sample-", n+1)))
 		e.Time = cmp.Or(e.Time, time.Now())
 		run.Add(sample.Step{Type: "event", ID: e.ID, Text: "type " + e.Type, Data: string(e.Data)})
 		if e.Aside != "" {

@@ -9,10 +9,12 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // scope holds what all components of one run share. Its fields don't change after the run has started, so any goroutine
@@ -34,11 +36,11 @@ type scope struct {
 
 // runLogger returns a logger with the attributes that identify the run.
 func (sc *scope) runLogger() *slog.Logger {
-	return sc.logger.With("kind", Kind, "resource", sc.claim.Key.ID, "epoch", sc.claim.Epoch, "url", resources.RedactURL(sc.spec.URL))
+	return sc.logger.With("kind", Kind, "resource", sc.claim.Key.ID, "epoch", sc.claim.Epoch, "url", httpx.RedactURL(sc.spec.URL))
 }
 
 // loadEvent returns the event of d for an attempt or a probe. An event that is still in memory was selected by this
-// run. The error may be errWithheld or events.ErrGone.
+// run. The error may be errWithheld or eventlog.ErrGone.
 func (sc *scope) loadEvent(d *delivery) (events.Event, error) {
 	if d.event != nil {
 		return *d.event, nil
@@ -108,14 +110,14 @@ func (sc *scope) findFirstEdit(ctx context.Context, last int64) (events.Position
 // until it has read trim's record or ctx ends.
 func (sc *scope) explainGap(ctx context.Context, err error) error {
 	topics, ok := sc.source.(*topicSource)
-	if !ok || !errors.Is(err, events.ErrGap) {
+	if !ok || !errors.Is(err, eventlog.ErrGap) {
 		return err
 	}
 	for {
 		if found, readErr := sc.book.Store().Read(ctx, cluster.StatePath(sc.claim.Key, TrimmedName)); readErr == nil {
 			return &topicGapError{err, topics.subscription.CountLost(), parseTrimmed(found[0].Value, found[0].Rev)}
 		}
-		if stopped := resources.Wait(ctx, rereadDelay); stopped != nil {
+		if stopped := fence.Wait(ctx, rereadDelay); stopped != nil {
 			return stopped
 		}
 	}

@@ -13,10 +13,11 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/feed/secrets"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/internal/specs/secrets"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // Request headers in addition to those of Standard Webhooks.
@@ -25,7 +26,7 @@ const (
 	headerTrace   = "Traceparent" // W3C Trace Context
 )
 
-// headerFence is resources.FenceHeader in canonical form, so that http.Header need not convert it.
+// headerFence is cluster.FenceHeader in canonical form, so that http.Header need not convert it.
 const headerFence = "Drm-Fence"
 
 // headerDirective is the response header that carries a directive.
@@ -34,20 +35,20 @@ const headerDirective = "Webhook-Delivery"
 // sender makes the HTTP requests of one webhook. It is safe for concurrent use.
 type sender struct {
 	spec       *spec
-	poster     *post.Poster
+	poster     *httpclient.Poster
 	secrets    *secrets.Set
 	agent      string // the User-Agent: drm/VERSION
 	origin     string // the host name sent as WebHook-Request-Origin
 	timeoutErr error  // the error of a request that exceeds the spec's timeout
 }
 
-func newSender(s *spec, clients *post.Clients, cache *tokens.Cache, agent, origin string) *sender {
+func newSender(s *spec, clients *httpclient.Clients, cache *tokens.Cache, agent, origin string) *sender {
 	poster := clients.Open(&s.Target, s.Network, time.Duration(s.ConnectTimeout)).UseTokens(cache)
 	timeoutErr := fmt.Errorf("no answer within %s (timeout)", time.Duration(s.Timeout))
 	return &sender{spec: s, poster: poster, secrets: cache.Secrets, agent: agent, origin: origin, timeoutErr: timeoutErr}
 }
 
-// writeHook is a post.Message.BeforeWrite, or nil.
+// writeHook is a httpclient.Message.BeforeWrite, or nil.
 type writeHook = func() (onWrite func(), err error)
 
 // attempt makes the n-th request for an event, counted from 1, and classifies the result; n is 0 for a test event. It
@@ -92,7 +93,7 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64, b
 	if bad, ok := errors.AsType[eventError](err); ok {
 		return outcome{verdict: unsendable, err: bad}
 	}
-	if failed, ok := errors.AsType[*post.Error](err); ok && failed.Sent { // the receiver may have the complete request
+	if failed, ok := errors.AsType[*httpclient.Error](err); ok && failed.Sent { // the receiver may have the complete request
 		return outcome{verdict: inDoubt, err: signatures.HideError(err), hungUp: ctx.Err() == nil}
 	} else if err != nil {
 		return outcome{verdict: notSent, err: signatures.HideError(err)}
@@ -106,10 +107,10 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64, b
 
 // ask fills in the placeholders of a request without a body, and sends it with the headers h. In the URL, {id} is
 // replaced by the id of the event, if there is one.
-func (s *sender) ask(ctx context.Context, method string, t *target, event exprEnv, h http.Header) (*post.Answer, error) {
+func (s *sender) ask(ctx context.Context, method string, t *target, event exprEnv, h http.Header) (*httpclient.Answer, error) {
 	_, token, err := s.poster.Authorize(ctx)
 	if err != nil {
-		return nil, &post.Error{URL: resources.RedactURL(t.Outline), Err: err}
+		return nil, &httpclient.Error{URL: httpx.RedactURL(t.Outline), Err: err}
 	}
 	f := s.spec.newFiller(event, token.Value, s.secrets)
 	to, err := f.FillURL(t.Outline, t.URL)
@@ -141,7 +142,7 @@ func (s *sender) setCommonHeaders(h http.Header, trace string, epoch int64) {
 
 // setDefaultAgent sets drm's User-Agent in h, unless the target has a fixed one, which h would override. A User-Agent
 // with placeholders is filled in later, and replaces drm's.
-func (s *sender) setDefaultAgent(h http.Header, to *post.Target) {
+func (s *sender) setDefaultAgent(h http.Header, to *httpclient.Target) {
 	for name := range to.Headers {
 		if strings.EqualFold(name, "User-Agent") {
 			return
@@ -151,7 +152,7 @@ func (s *sender) setDefaultAgent(h http.Header, to *post.Target) {
 }
 
 // classifyResponse converts the receiver's response to an outcome.
-func (s *sender) classifyResponse(a *post.Answer) outcome {
+func (s *sender) classifyResponse(a *httpclient.Answer) outcome {
 	o := outcome{status: a.Status, verdict: delivered}
 	switch strings.ToLower(strings.TrimSpace(a.Header.Get(headerDirective))) {
 	case "disable":
@@ -163,11 +164,11 @@ func (s *sender) classifyResponse(a *post.Answer) outcome {
 		return o
 	}
 	o.verdict = refused
-	if resources.HasStatus(s.spec.InDoubtStatus, a.Status) || a.Unclear != nil {
+	if specs.HasStatus(s.spec.InDoubtStatus, a.Status) || a.Unclear != nil {
 		o.verdict = inDoubt
 	}
-	o.retryAfter = resources.RetryAfter(a.Header, time.Now(), time.Duration(s.spec.Retry.RetryAfterMax))
-	o.err = fmt.Errorf("call %s: the receiver answered %d %s", resources.RedactURL(s.spec.URL), a.Status, http.StatusText(a.Status))
+	o.retryAfter = httpx.RetryAfter(a.Header, time.Now(), time.Duration(s.spec.Retry.RetryAfterMax))
+	o.err = fmt.Errorf("call %s: the receiver answered %d %s", httpx.RedactURL(s.spec.URL), a.Status, http.StatusText(a.Status))
 	switch location := a.Header.Get("Location"); {
 	case a.Unclear != nil:
 		o.err = fmt.Errorf("%w: %w", o.err, a.Unclear)
@@ -177,7 +178,7 @@ func (s *sender) classifyResponse(a *post.Answer) outcome {
 		o.err = fmt.Errorf("%w, to its login page; if that lasts, check auth", o.err)
 	case a.Status/100 == 3 && location != "":
 		o.err = fmt.Errorf("%w, to %s; put the final address into url, or set success if the receiver has done its work",
-			o.err, resources.RedactURL(location))
+			o.err, httpx.RedactURL(location))
 	}
 	if a.Status == http.StatusGone && s.spec.Disable.On410 && !s.spec.urlVaries {
 		o.directive = directiveDisable
@@ -199,7 +200,7 @@ func (s *sender) logIn(ctx context.Context) error {
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 	if _, _, err := s.poster.Authorize(ctx); err != nil {
-		return truncateError(s.secrets.HideError(&post.Error{URL: s.spec.Secrets.RedactURL(s.spec.URL), Err: err}))
+		return truncateError(s.secrets.HideError(&httpclient.Error{URL: s.spec.Secrets.RedactURL(s.spec.URL), Err: err}))
 	}
 	return nil
 }

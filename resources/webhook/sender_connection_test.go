@@ -19,13 +19,13 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/internal/testing/certtest"
 	"github.com/drm-cluster/drm/internal/testing/clocked"
 	"github.com/drm-cluster/drm/internal/testing/dnstest"
 	"github.com/drm-cluster/drm/internal/testing/long"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // A failure to connect leaves no doubt: nothing was sent, and the event may be retried in every mode.
@@ -88,7 +88,7 @@ func TestCertificates(t *testing.T) {
 }
 
 // The guard checks the resolved address at each dial, so DNS rebinding gains nothing. All addresses here are loopback.
-// Package resources tests the other blocked addresses without dialing.
+// Package egress tests the other blocked addresses without dialing.
 func TestGuard(t *testing.T) {
 	dnstest.Start(t, map[string][]string{"turns.example": {"127.0.0.1", "127.0.0.2"}})
 	r := newRawServer(t, func(r *rawServer, conn net.Conn) {
@@ -98,7 +98,7 @@ func TestGuard(t *testing.T) {
 	s := senderTo(t, "http://turns.example:"+port, "")
 	s.try(t.Context()).expect(t, delivered, "")
 	o := s.try(t.Context())
-	if o.expect(t, notSent, "excluded by the resource's own spec"); !resources.IsBlocked(o.err) {
+	if o.expect(t, notSent, "excluded by the resource's own spec"); !egress.IsBlocked(o.err) {
 		t.Errorf("%v", o.err)
 	}
 }
@@ -112,10 +112,10 @@ func TestObfuscatedAddresses(t *testing.T) {
 			t.Errorf("%s: %v", host, err)
 			continue
 		}
-		clients := post.NewClients(nil)
+		clients := httpclient.NewClients(nil)
 		o := newSender(spec, clients, tokens.NewCache(t.Context(), nil, cluster.Claim{}), "drm/test", "drm.example").try(t.Context())
 		var unknown *net.DNSError
-		if o.verdict != notSent || !resources.IsBlocked(o.err) && !errors.As(o.err, &unknown) {
+		if o.verdict != notSent || !egress.IsBlocked(o.err) && !errors.As(o.err, &unknown) {
 			t.Errorf("%s: %d, %v", host, o.verdict, o.err)
 		}
 		clients.Close()

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
 )
 
 // probeResult is the receiver's answer to whether it has an event.
@@ -40,7 +40,7 @@ func (s *sender) probe(ctx context.Context, e events.Event, epoch int64) (probeR
 		return probeUnseen, nil
 	}
 	return probeUnknown, fmt.Errorf("probe %s: %s answered %d %s, which is neither in probe.seen nor in probe.unseen",
-		e.ID, resources.RedactURL(strings.ReplaceAll(s.spec.Probe.URL, "{id}", e.ID)), response.Status, http.StatusText(response.Status))
+		e.ID, httpx.RedactURL(strings.ReplaceAll(s.spec.Probe.URL, "{id}", e.ID)), response.Status, http.StatusText(response.Status))
 }
 
 // validate performs the validation handshake with an OPTIONS request. It returns the minimum interval between requests

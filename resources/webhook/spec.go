@@ -11,10 +11,13 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/internal/feed/placeholder"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
 )
 
 // The delivery modes.
@@ -48,10 +51,10 @@ const (
 // spec is the configuration of a webhook. Omitted fields have the values of defaultSpec.
 type spec struct {
 	cluster.Shared
-	post.Target
-	resources.Shape[exprEnv]
+	httpclient.Target
+	expr.Shape[exprEnv]
 
-	// Headers replaces the field of post.Target, because its values may be templates.
+	// Headers replaces the field of httpclient.Target, because its values may be templates.
 	Headers placeholder.Headers[requestEnv] `json:"headers"`
 
 	// The templates for url, probe.url and dead_letter.url. After the checks, those fields hold only outlines.
@@ -60,17 +63,17 @@ type spec struct {
 
 	parseShared func(*events.Event) any // returns the data for the filter from the node's parseCache; nil outside a run
 
-	Topics        []string                           `json:"topics"`      // names or globs
-	Source        sourceSpec                         `json:"source"`      // instead of Topics
-	EventTypes    []string                           `json:"event_types"` // globs; empty matches any type
-	Payload       string                             `json:"payload" oneof:"standard raw form cloudevents cloudevents-binary"`
-	Delivery      string                             `json:"delivery" oneof:"once effectively_once at_least_once"`
-	InDoubt       string                             `json:"in_doubt" oneof:"hold retry drop probe"`
-	InDoubtStatus []resources.Statuses               `json:"in_doubt_status"` // responses after which the receiver may have the event
-	Probe         probeSpec                          `json:"probe"`
-	Ordering      string                             `json:"ordering" oneof:"none key strict"`
-	OrderingKey   resources.Expression[exprEnv, any] `json:"ordering_key"`
-	Start         string                             `json:"start" oneof:"now oldest"`
+	Topics        []string                      `json:"topics"`      // names or globs
+	Source        sourceSpec                    `json:"source"`      // instead of Topics
+	EventTypes    []string                      `json:"event_types"` // globs; empty matches any type
+	Payload       string                        `json:"payload" oneof:"standard raw form cloudevents cloudevents-binary"`
+	Delivery      string                        `json:"delivery" oneof:"once effectively_once at_least_once"`
+	InDoubt       string                        `json:"in_doubt" oneof:"hold retry drop probe"`
+	InDoubtStatus []specs.Statuses              `json:"in_doubt_status"` // responses after which the receiver may have the event
+	Probe         probeSpec                     `json:"probe"`
+	Ordering      string                        `json:"ordering" oneof:"none key strict"`
+	OrderingKey   expr.Expression[exprEnv, any] `json:"ordering_key"`
+	Start         string                        `json:"start" oneof:"now oldest"`
 	// the handshake before the first event
 	Validate string `json:"validate" oneof:"none options"`
 
@@ -86,9 +89,9 @@ type spec struct {
 	DeadLetter deadLetterSpec `json:"dead_letter"`
 	Notify     notice.Spec    `json:"notify"`
 
-	Network          resources.Network `json:"network"`
-	MaxPayload       resources.Size    `json:"max_payload" min:"1B" max:"16MiB"`
-	LogResponseBytes int               `json:"log_response_bytes" min:"0" max:"2048"` // stored of each response
+	Network          egress.Network `json:"network"`
+	MaxPayload       specs.Size     `json:"max_payload" min:"1B" max:"16MiB"`
+	LogResponseBytes int            `json:"log_response_bytes" min:"0" max:"2048"` // stored of each response
 }
 
 // probeSpec configures the request that queries the receiver for an event: a GET with the webhook's headers and
@@ -102,16 +105,16 @@ type probeSpec struct {
 // retrySpec configures when an event is sent again.
 type retrySpec struct {
 	// the delay after each attempt; one more failure makes a dead letter
-	Schedule      []cluster.Duration   `json:"schedule"`
-	Jitter        float64              `json:"jitter"` // the fraction by which a delay varies randomly, up or down
-	RetryAfterMax cluster.Duration     `json:"retry_after_max" min:"0s" max:"168h"`
-	OnStatus      []resources.Statuses `json:"on_status"` // any other status makes a dead letter immediately
+	Schedule      []cluster.Duration `json:"schedule"`
+	Jitter        float64            `json:"jitter"` // the fraction by which a delay varies randomly, up or down
+	RetryAfterMax cluster.Duration   `json:"retry_after_max" min:"0s" max:"168h"`
+	OnStatus      []specs.Statuses   `json:"on_status"` // any other status makes a dead letter immediately
 }
 
 // rateSpec limits the rate at which attempts start.
 type rateSpec struct {
-	Rate  resources.Rate `json:"rate"` // zero for no limit
-	Burst int            `json:"burst" min:"1" max:"1000000"`
+	Rate  specs.Rate `json:"rate"` // zero for no limit
+	Burst int        `json:"burst" min:"1" max:"1000000"`
 }
 
 // breakerSpec configures the circuit breaker.
@@ -138,7 +141,7 @@ type deadLetterSpec struct {
 func defaultSpec() spec {
 	retry := retrySpec{
 		Jitter: 0.2, RetryAfterMax: cluster.Duration(24 * time.Hour),
-		OnStatus: resources.StatusesOf("2xx", "3xx", "4xx", "5xx"),
+		OnStatus: specs.StatusesOf("2xx", "3xx", "4xx", "5xx"),
 	}
 	for _, d := range []time.Duration{
 		5 * time.Second, 5 * time.Minute, 30 * time.Minute, 2 * time.Hour, 5 * time.Hour,
@@ -146,14 +149,14 @@ func defaultSpec() spec {
 	} {
 		retry.Schedule = append(retry.Schedule, cluster.Duration(d))
 	}
-	target := post.DefaultTarget()
+	target := httpclient.DefaultTarget()
 	target.Connection = "" // the default depends on delivery; see parseSpec
 	return spec{
 		Target:           target,
 		Payload:          payloadStandard,
 		Delivery:         modeEffectively,
 		InDoubt:          doubtHold,
-		InDoubtStatus:    resources.StatusesOf("504", "524"), // a gateway has forwarded the event, and timed out
+		InDoubtStatus:    specs.StatusesOf("504", "524"), // a gateway has forwarded the event, and timed out
 		Probe:            probeSpec{Seen: []int{200, 204}, Unseen: []int{404}},
 		Ordering:         orderNone,
 		Start:            startNow,
@@ -174,13 +177,13 @@ func defaultSpec() spec {
 // parseSpec decodes a spec strictly, applies the defaults and validates it. It returns the spec even with an error.
 func parseSpec(raw []byte) (*spec, error) {
 	s := defaultSpec()
-	err := resources.Decode(raw, &s, s.checkTarget, s.check, s.checkProbe)
+	err := specs.Decode(raw, &s, s.checkTarget, s.check, s.checkProbe)
 	switch {
 	case s.Connection != "":
 	case s.Delivery == modeAtLeast:
-		s.Connection = post.Reuse
+		s.Connection = httpclient.Reuse
 	default:
-		s.Connection = post.Fresh // a reused connection that closes leaves its event in doubt
+		s.Connection = httpclient.Fresh // a reused connection that closes leaves its event in doubt
 	}
 	return &s, err
 }
@@ -204,30 +207,30 @@ func (s *spec) check() error {
 		s.Source.check(),
 		s.checkNotices(),
 		s.checkInDoubtStatus(),
-		resources.WrongIf(len(s.Topics) > 0 && s.Source.jetstream != nil, "source", "is set together with topics; use only one of them"),
-		resources.WrongIf(len(s.Topics) == 0 && s.Source.jetstream == nil, "topics", `is missing; list the topics to deliver, such as ["orders", "billing.*"]`),
-		resources.WrongIf(s.Ordering == orderKey && s.OrderingKey.Empty(), "ordering_key",
+		specs.WrongIf(len(s.Topics) > 0 && s.Source.jetstream != nil, "source", "is set together with topics; use only one of them"),
+		specs.WrongIf(len(s.Topics) == 0 && s.Source.jetstream == nil, "topics", `is missing; list the topics to deliver, such as ["orders", "billing.*"]`),
+		specs.WrongIf(s.Ordering == orderKey && s.OrderingKey.Empty(), "ordering_key",
 			`is missing; an ordering by "key" needs one, such as "data.customer"`),
-		resources.WrongIf(s.Ordering != orderKey && !s.OrderingKey.Empty(), "ordering_key", `is given, but ordering is not "key"`),
-		resources.WrongIf(s.Method == http.MethodGet && (s.Payload != payloadStandard || !s.Transform.Empty()), "method",
+		specs.WrongIf(s.Ordering != orderKey && !s.OrderingKey.Empty(), "ordering_key", `is given, but ordering is not "key"`),
+		specs.WrongIf(s.Method == http.MethodGet && (s.Payload != payloadStandard || !s.Transform.Empty()), "method",
 			"is GET, which sends no body; leave out payload and transform, and put ${…} into url or headers"),
-		resources.WrongIf(s.Validate != validateNone && s.urlVaries, "validate", "needs a url without ${…} from the event"),
-		resources.WrongIf(len(s.Retry.Schedule) > maxPauses, "retry.schedule",
+		specs.WrongIf(s.Validate != validateNone && s.urlVaries, "validate", "needs a url without ${…} from the event"),
+		specs.WrongIf(len(s.Retry.Schedule) > maxPauses, "retry.schedule",
 			fmt.Sprintf("has %d delays; the maximum is %d", len(s.Retry.Schedule), maxPauses)),
-		resources.WrongIf(s.Retry.Jitter < 0 || s.Retry.Jitter > 1, "retry.jitter", "is out of range; it must be from 0 to 1"),
+		specs.WrongIf(s.Retry.Jitter < 0 || s.Retry.Jitter > 1, "retry.jitter", "is out of range; it must be from 0 to 1"),
 	}
 	for i, topic := range s.Topics {
 		field, none := fmt.Sprintf("topics[%d]", i), `is not the name of a topic, or a glob such as "billing.*"`
 		switch fixed := strings.ReplaceAll(topic, "*", ""); {
 		case topic == "" || strings.Contains(topic, "/"):
-			errs = append(errs, resources.Wrong(field, none))
+			errs = append(errs, specs.Wrong(field, none))
 		case fixed != "" && events.CheckTopic(fixed) != nil:
-			errs = append(errs, resources.Overlooked(field, none+": topic names may contain only letters, digits and . _ -"))
+			errs = append(errs, specs.Overlooked(field, none+": topic names may contain only letters, digits and . _ -"))
 		}
 	}
 	for i, pause := range s.Retry.Schedule {
 		if pause < 0 || time.Duration(pause) > maxPause {
-			errs = append(errs, resources.Wrong(fmt.Sprintf("retry.schedule[%d]", i), "is out of range; it must be from 0s to 720h"))
+			errs = append(errs, specs.Wrong(fmt.Sprintf("retry.schedule[%d]", i), "is out of range; it must be from 0s to 720h"))
 		}
 	}
 	return errors.Join(errs...)
@@ -237,13 +240,13 @@ func (s *spec) check() error {
 // on which drm acts: it reloads credentials, disables the webhook or slows down.
 func (s *spec) checkInDoubtStatus() error {
 	for status := http.StatusOK; status < http.StatusMultipleChoices; status++ {
-		if resources.HasStatus(s.InDoubtStatus, status) {
-			return resources.Wrong("in_doubt_status", fmt.Sprintf("includes %d; use success to decide which 2xx responses count as delivered", status))
+		if specs.HasStatus(s.InDoubtStatus, status) {
+			return specs.Wrong("in_doubt_status", fmt.Sprintf("includes %d; use success to decide which 2xx responses count as delivered", status))
 		}
 	}
 	for _, status := range []int{http.StatusUnauthorized, http.StatusForbidden, http.StatusGone, http.StatusTooManyRequests} {
-		if resources.HasStatus(s.InDoubtStatus, status) {
-			return resources.Wrong("in_doubt_status", fmt.Sprintf(
+		if specs.HasStatus(s.InDoubtStatus, status) {
+			return specs.Wrong("in_doubt_status", fmt.Sprintf(
 				`includes %d, which always means that the event was refused; list a gateway's statuses, such as ["502", "504", "524"]`, status))
 		}
 	}
@@ -258,11 +261,11 @@ func (s *spec) checkProbe() (err error) {
 	case err != nil:
 		return err
 	case s.InDoubt != doubtProbe && s.Probe.URL != "":
-		return resources.Wrong("probe.url", `is given, but in_doubt is not "probe"`)
+		return specs.Wrong("probe.url", `is given, but in_doubt is not "probe"`)
 	case s.InDoubt != doubtProbe:
 		return nil
 	case !strings.Contains(s.Probe.URL, "{id}") && !s.probes.URL.Uses("id"):
-		return resources.Wrong("probe.url", `has no {id}, which stands for the event's id; give it https://host/path/{id}`)
+		return specs.Wrong("probe.url", `has no {id}, which stands for the event's id; give it https://host/path/{id}`)
 	}
 	return s.CheckURL(&s.Network, "probe.url", strings.ReplaceAll(s.Probe.URL, "{id}", "id"))
 }
@@ -270,12 +273,12 @@ func (s *spec) checkProbe() (err error) {
 // hostSpec is the host_limit field, which limits the requests of all webhooks to one receiver.
 type hostSpec struct {
 	// identifies the receiver; default: host and port of the url
-	Group       string         `json:"group"`
-	Rate        resources.Rate `json:"rate"`                            // for the whole cluster; zero for no limit
-	Concurrency int            `json:"concurrency" min:"0" max:"10000"` // for each node; 0 for no limit
+	Group       string     `json:"group"`
+	Rate        specs.Rate `json:"rate"`                            // for the whole cluster; zero for no limit
+	Concurrency int        `json:"concurrency" min:"0" max:"10000"` // for each node; 0 for no limit
 }
 
-func (h hostSpec) isUnlimited() bool { return h.Rate == resources.Rate{} && h.Concurrency == 0 }
+func (h hostSpec) isUnlimited() bool { return h.Rate == specs.Rate{} && h.Concurrency == 0 }
 
 // exprEnv holds the variables that the expressions of a spec can use.
 type exprEnv struct {
@@ -291,7 +294,7 @@ type exprEnv struct {
 }
 
 // newExprEnv returns the variables for e. It parses the event's data.
-func newExprEnv(e *events.Event) exprEnv { return newExprEnvWith(e, resources.ParseData(e.Data)) }
+func newExprEnv(e *events.Event) exprEnv { return newExprEnvWith(e, expr.ParseData(e.Data)) }
 
 // newExprEnvWith returns the variables for e, whose data is parsed already.
 func newExprEnvWith(e *events.Event, data any) exprEnv {
@@ -353,7 +356,7 @@ func (s *spec) orderingKeyOf(e *events.Event) (string, error) {
 // isRetryable reports whether an event is sent again after a response with the given status. Authentication failures
 // and statuses outside 200 to 599 are always retried, because they are not about the event.
 func (r *retrySpec) isRetryable(status int) bool {
-	return status == 401 || status == 403 || status < 200 || status > 599 || resources.HasStatus(r.OnStatus, status)
+	return status == 401 || status == 403 || status < 200 || status > 599 || specs.HasStatus(r.OnStatus, status)
 }
 
 // delayAfter returns the delay after the given attempt, counted from 1: its step of the schedule, with jitter.
@@ -363,7 +366,7 @@ func (r *retrySpec) delayAfter(attempt int) time.Duration {
 	}
 	step := time.Duration(r.Schedule[min(max(attempt, 1), len(r.Schedule))-1])
 	spread := time.Duration(r.Jitter * float64(step))
-	return resources.Jitter(step-spread, step+spread)
+	return pacing.Jitter(step-spread, step+spread)
 }
 
 // checkNotices validates the destinations of notices and dead-letter copies. A webhook must not deliver its own
@@ -377,7 +380,7 @@ func (s *spec) checkNotices() error {
 		own := matchAny(s.Topics, topic)
 		errs = append(errs,
 			notice.CheckTopic(field, topic),
-			resources.WrongIf(own, field, "is one of this webhook's own topics; use a different topic"))
+			specs.WrongIf(own, field, "is one of this webhook's own topics; use a different topic"))
 	}
 	if s.DeadLetter.URL != "" {
 		errs = append(errs, s.checkCopyURL())
@@ -389,13 +392,13 @@ func (s *spec) checkNotices() error {
 func (s *spec) copiesToReceiver() bool {
 	own, err := url.Parse(s.URL)
 	to, copyErr := url.Parse(s.DeadLetter.URL)
-	return err == nil && copyErr == nil && post.SameOrigin(own, to)
+	return err == nil && copyErr == nil && httpclient.SameOrigin(own, to)
 }
 
 // copyTarget returns the target for copies of dead letters. It has the webhook's headers and credentials only if
 // copiesToReceiver is true.
-func (s *spec) copyTarget() post.Target {
-	target := post.DefaultTarget()
+func (s *spec) copyTarget() httpclient.Target {
+	target := httpclient.DefaultTarget()
 	if s.copiesToReceiver() {
 		target.Endpoint = s.Endpoint
 	}

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // verdict is what the sender knows about the effect of an attempt.
@@ -43,19 +43,19 @@ type outcome struct {
 func (o outcome) metricLabel() string {
 	switch {
 	case o.verdict == inDoubt:
-		return resources.AttemptInDoubt
+		return metrics.AttemptInDoubt
 	case o.status == 0:
-		return resources.AttemptNotSent
+		return metrics.AttemptNotSent
 	case o.status == 429:
-		return resources.Attempt429
+		return metrics.Attempt429
 	case o.status/100 == 2:
-		return resources.Attempt2xx
+		return metrics.Attempt2xx
 	case o.status/100 == 4:
-		return resources.Attempt4xx
+		return metrics.Attempt4xx
 	case o.status/100 == 5:
-		return resources.Attempt5xx
+		return metrics.Attempt5xx
 	}
-	return resources.Attempt3xx
+	return metrics.Attempt3xx
 }
 
 // failureCause classifies a failed attempt by whether the endpoint or the event is at fault.

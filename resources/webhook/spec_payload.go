@@ -14,10 +14,12 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/cloudevent"
 	"github.com/drm-cluster/drm/internal/base/scan"
-	"github.com/drm-cluster/drm/internal/feed/secrets"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/internal/specs/secrets"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
 )
 
 // The formats of a request's body.
@@ -31,8 +33,8 @@ const (
 
 // buildRequest returns the request for an event. Its placeholders are filled in when it is sent, and hidden then gets
 // what they compute from secrets. An error concerns only this event, which can't be sent until the spec changes.
-func (s *spec) buildRequest(e events.Event, hidden *secrets.Set) (m post.Message, err error) {
-	m = post.Message{ID: e.ID, Header: http.Header{}, Once: s.Delivery == modeOnce}
+func (s *spec) buildRequest(e events.Event, hidden *secrets.Set) (m httpclient.Message, err error) {
+	m = httpclient.Message{ID: e.ID, Header: http.Header{}, Once: s.Delivery == modeOnce}
 	values := lazyExprEnv(e)
 	if !s.Transform.Empty() {
 		if err := s.Make(values(), &e.Data, &e.ContentType); err != nil {
@@ -79,9 +81,9 @@ func (s *spec) encodeBody(e *events.Event, h http.Header) ([]byte, error) {
 	}
 	contentType := e.ContentType
 	if e.Data != nil {
-		contentType = resources.ContentOf(contentType, e.Data)
+		contentType = cloudevent.ContentOf(contentType, e.Data)
 	}
-	if !resources.IsHeaderValue(contentType) {
+	if !httpx.IsHeaderValue(contentType) {
 		return nil, fmt.Errorf("the event's content type %q is not a valid header value", contentType)
 	}
 	if contentType != "" {
@@ -119,7 +121,7 @@ func encodeForm(data []byte) ([]byte, error) {
 
 // encodeStructured encodes e in the structured mode of CloudEvents. Extensions keep their JSON types.
 func encodeStructured(e *events.Event) ([]byte, error) {
-	whole := resources.CloudEvent{ContentType: e.ContentType, Data: e.Data}
+	whole := cloudevent.CloudEvent{ContentType: e.ContentType, Data: e.Data}
 	forEachAttribute(e, func(name, value string) {
 		if e.Bare[name] {
 			whole.SetBare(name, value)
@@ -127,13 +129,13 @@ func encodeStructured(e *events.Event) ([]byte, error) {
 			whole.Set(name, value)
 		}
 	})
-	return resources.EncodeJSON(whole)
+	return scan.EncodeJSON(whole)
 }
 
 // encodeStandard encodes e in the Standard Webhooks format. It builds the JSON by hand, so that the data, which may be
 // large, is scanned only once.
 func encodeStandard(e *events.Event) ([]byte, error) {
-	_, member, data, err := resources.JSONData(e.ContentType, e.Data)
+	_, member, data, err := cloudevent.JSONData(e.ContentType, e.Data)
 	if err != nil {
 		return nil, err
 	}
@@ -162,10 +164,10 @@ func setBinaryHeaders(e *events.Event, h http.Header) error {
 	var err error
 	set := func(name, value string) {
 		switch {
-		case !resources.IsToken(name):
+		case !httpx.IsToken(name):
 			err = fmt.Errorf("the event's extension %q is not a valid header name", name)
 		case value != "":
-			h.Set("Ce-"+name, resources.PercentEncode(value, ` "%`))
+			h.Set("Ce-"+name, placeholder.PercentEncode(value, ` "%`))
 		}
 	}
 	set("specversion", "1.0")

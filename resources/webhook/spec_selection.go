@@ -11,6 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 // The ledger outlives the spec under which it was written, and an operator can name any event. An event that is read
@@ -66,7 +67,7 @@ type subjectError interface {
 }
 
 // readSelected reads an event with get, and returns it if the spec selects it. The error may be errWithheld or
-// events.ErrGone.
+// eventlog.ErrGone.
 func (s *spec) readSelected(ctx context.Context, get func(context.Context, string) (events.Event, error), c candidate) (events.Event, error) {
 	if err := s.checkOrigin(c); err != nil {
 		return events.Event{}, err
@@ -93,7 +94,7 @@ func (s *spec) checkOrigin(c candidate) error {
 	if c.match == matchInherited {
 		return errInherited
 	}
-	if topic, _, _, err := events.ParseRef(c.ref); err == nil && s.Source.jetstream == nil && !matchAny(s.Topics, topic) {
+	if topic, _, _, err := eventlog.ParseRef(c.ref); err == nil && s.Source.jetstream == nil && !matchAny(s.Topics, topic) {
 		return newWithheldError("topics doesn't include the event's topic")
 	}
 	return nil
@@ -144,7 +145,7 @@ func (s *spec) lookUp(ctx context.Context, get func(context.Context, string) (ev
 		switch {
 		case errors.Is(err, errWithheld):
 			found.withheld[all[i].ref] = err
-		case errors.Is(err, events.ErrGone):
+		case errors.Is(err, eventlog.ErrGone):
 			found.gone = append(found.gone, all[i].ref)
 		case err != nil && !s.hasSelected(all[i]):
 			found.unchecked++

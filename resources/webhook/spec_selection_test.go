@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/wait"
-	"github.com/drm-cluster/drm/state"
 )
 
 // stopAndWait ends the run, with its copies and notices.

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/feed/expr"
-	"github.com/drm-cluster/drm/internal/feed/placeholder"
-	"github.com/drm-cluster/drm/internal/feed/secrets"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/internal/specs/secrets"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
 )
 
 // requestEnv holds the variables of the placeholders in a webhook's URLs and headers.
@@ -22,7 +22,7 @@ type requestEnv struct {
 }
 
 type (
-	template = resources.Template[requestEnv]
+	template = placeholder.Template[requestEnv]
 	target   = placeholder.Target[requestEnv]
 	filler   = placeholder.Filler[requestEnv]
 )
@@ -47,7 +47,7 @@ func (s *spec) checkTarget() (err error) {
 	}
 	s.Target.Headers = s.Headers.ListFixed()
 	err = s.Target.Check(&s.Network, s.reservedHeaders()...)
-	maps.DeleteFunc(s.Target.Headers, func(name string, _ resources.Secret) bool { return s.Headers[name].Template != nil })
+	maps.DeleteFunc(s.Target.Headers, func(name string, _ specs.Secret) bool { return s.Headers[name].Template != nil })
 	return errors.Join(err, s.Headers.Check("headers", s.Secrets), s.Headers.CheckToken("headers", s.Auth.NeedsToken()))
 }
 
@@ -64,7 +64,7 @@ func (s *spec) checkCopyURL() (err error) {
 	}
 	return errors.Join(s.CheckURL(&s.Network, field, s.DeadLetter.URL),
 		placeholder.CheckToken(field, s.copies.URL, s.copiesToReceiver() && s.Auth.NeedsToken()),
-		resources.WrongIf(usesEvent(s.copies.URL), field, "has a ${…} from the event; this field has secret, token and request.time"))
+		specs.WrongIf(usesEvent(s.copies.URL), field, "has a ${…} from the event; this field has secret, token and request.time"))
 }
 
 // listEventlessHeaders returns the headers that don't depend on an event, for the requests that have none.

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/internal/testing/logintest"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // senderWithLogin returns a sender whose spec has the auth of logintest.
@@ -21,7 +21,7 @@ func senderWithLogin(t *testing.T, to, fields string) *sender {
 	if err != nil {
 		t.Fatal(err)
 	}
-	clients := post.NewClients(&resources.Guard{AllowLoopback: true})
+	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
 	t.Cleanup(clients.Close)
 	return newSender(s, clients, tokens.NewCache(t.Context(), nil, cluster.Claim{}), "drm/test", "drm")
 }

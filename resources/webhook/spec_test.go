@@ -12,7 +12,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/testing/spectest"
-	"github.com/drm-cluster/drm/resources/natslog"
+	"github.com/drm-cluster/drm/resources/internal/natslog"
 )
 
 const topics = `"topics": ["orders"]`

@@ -9,10 +9,11 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/stall"
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/internal/feed/rates"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/metrics/rates"
+	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // The states of a webhook.
@@ -69,10 +70,10 @@ func (s *statusReporter) setGauges(g gauges) {
 // recordFate counts the fate of an event. For a dead letter, it also logs a warning and sends the copies.
 func (s *statusReporter) recordFate(fate string, d *delivery) {
 	s.meter.Delivery(fate)
-	if fate == resources.FateDelivered {
+	if fate == metrics.FateDelivered {
 		s.meter.Rates.Count(s.claim.Key, rates.Deliveries, 1)
 	}
-	if fate == resources.FateDead {
+	if fate == metrics.FateDead {
 		s.runLogger().Warn("an event became a dead letter", "event", d.ref, "attempts", d.attempt, "err", d.deadReason)
 		if s.copier == nil {
 			s.copier = newCopier(s.scope)
@@ -136,7 +137,7 @@ func (s *statusReporter) report(stalled error, hostDelayed bool, outage stall.Er
 		c.State = stateMissed
 	}
 	if c.State == stateFailing && strings.Contains(c.Err.Error(), tokens.ErrRefused.Error()) { // the ledger stores errors as text
-		c.State = resources.StateAuthFailed
+		c.State = control.StateAuthFailed
 	}
 	c.Err = s.addWarnings(c.Err)
 	summary := c.State

@@ -12,9 +12,12 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
 )
 
 // Limits for the copies of one run.
@@ -31,8 +34,8 @@ const (
 type copier struct {
 	*scope
 	toTopic, toURL copyQueue
-	target         post.Target
-	poster         *post.Poster // nil without dead_letter.url
+	target         httpclient.Target
+	poster         *httpclient.Poster // nil without dead_letter.url
 }
 
 // deadCopy is the copy of a dead letter.
@@ -92,7 +95,7 @@ func (c *copier) copyDeadLetter(d *delivery) {
 func (c *copier) buildCopy(ctx context.Context, dead candidate, n notice.Data) (built deadCopy, ok bool) {
 	switch e, err := c.spec.readSelected(ctx, c.source.Get, dead); {
 	case err == nil:
-		n.Type, n.Data = e.Type, resources.ParseData(e.Data)
+		n.Type, n.Data = e.Type, expr.ParseData(e.Data)
 		if c.spec.Source.jetstream != nil && utf8.Valid(e.Data) {
 			built.replaces = dead.ref
 		}
@@ -122,7 +125,7 @@ func (c *copier) reportCopied(e deadCopy) {
 // copies can finish, but never outlasts the claim.
 func (c *copier) startTask(task func(context.Context)) {
 	c.group.Go(func() {
-		ctx, cancel := resources.WithCancel(c.claim.Held)
+		ctx, cancel := fence.WithCancel(c.claim.Held)
 		defer cancel()
 		defer context.AfterFunc(c.ctx, func() { time.AfterFunc(timeouts.NoticeFlush.Duration(), cancel) })()
 		task(ctx)
@@ -185,15 +188,15 @@ func (c *copier) publishCopy(ctx context.Context, e deadCopy) {
 
 // postCopy posts a copy of a dead letter to dead_letter.url, with up to ten attempts. A stopping run doesn't retry.
 func (c *copier) postCopy(ctx context.Context, e deadCopy) {
-	backoff := resources.Backoff{Initial: time.Second, Max: time.Minute}
+	backoff := pacing.Backoff{Initial: time.Second, Max: time.Minute}
 	for range 10 {
 		err := c.postOnce(ctx, e.Event)
 		if err == nil {
 			c.reportCopied(e)
 			return
 		}
-		c.runLogger().Warn("a copy of a dead letter was not accepted", "to", resources.RedactURL(c.target.URL), "err", c.tokens.Secrets.HideError(err))
-		if resources.Wait(c.ctx, backoff.Next(0)) != nil {
+		c.runLogger().Warn("a copy of a dead letter was not accepted", "to", httpx.RedactURL(c.target.URL), "err", c.tokens.Secrets.HideError(err))
+		if fence.Wait(c.ctx, backoff.Next(0)) != nil {
 			return
 		}
 	}
@@ -213,7 +216,7 @@ func (c *copier) postOnce(ctx context.Context, e events.Event) error {
 	fill := func(h http.Header, token string) (string, error) {
 		return c.spec.newFiller(exprEnv{}, token, c.tokens.Secrets).FillTarget(&c.spec.copies, h, c.target.Method, e.Data)
 	}
-	response, err := c.poster.Post(ctx, post.Message{ID: e.ID, Header: header, Body: e.Data, Fill: fill})
+	response, err := c.poster.Post(ctx, httpclient.Message{ID: e.ID, Header: header, Body: e.Data, Fill: fill})
 	if err == nil && !response.Accepted {
 		err = fmt.Errorf("the receiver answered %d", response.Status)
 	}

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/resources/internal/notice"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/resources/internal/notice"
 )
 
 func TestDoubtNoticesAreBounded(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/feed/notice"
+	"github.com/drm-cluster/drm/resources/internal/notice"
 )
 
 const (

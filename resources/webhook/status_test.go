@@ -15,10 +15,10 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/stall"
-	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/notice"
 )
 
 // A webhook publishes one notice each when it fails, recovers, makes a dead letter and is disabled.
@@ -116,7 +116,7 @@ func TestFailuresAndLossesAreReported(t *testing.T) {
 	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "the receiver answered 400") || !reported.has("the webhook is failing") {
 		t.Errorf("after one attempt in vain it shows %v", err)
 	}
-	if result := <-attempts; result != resources.Attempt4xx {
+	if result := <-attempts; result != metrics.Attempt4xx {
 		t.Errorf("the meter recorded %s", result)
 	}
 	answers <- http.StatusBadRequest
@@ -133,7 +133,7 @@ func TestFailuresAndLossesAreReported(t *testing.T) {
 func TestAnotherNodeMayReachTheReceiver(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	r.runner.clients = post.NewClients(nil) // the strictest
+	r.runner.clients = httpclient.NewClients(nil) // the strictest
 	t.Cleanup(r.runner.clients.Close)
 	rec := newReceiver(t, respondStatus(http.StatusOK))
 	r.publish(0, 1)

@@ -96,16 +96,17 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/footprint"
-	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/natsconn"
-	"github.com/drm-cluster/drm/resources/natslog"
-	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/natsconn"
+	"github.com/drm-cluster/drm/resources/internal/natslog"
+	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // Kind is the kind of this package's resources.
@@ -113,32 +114,32 @@ const Kind = "webhook"
 
 // Options holds the dependencies that the webhooks of a node share. Log, Book, Clients and NATS are required.
 type Options struct {
-	Log     *events.Log
+	Log     *eventlog.Log
 	Book    *state.Book
-	Clients *post.Clients
+	Clients *httpclient.Clients
 	NATS    *natsconn.Conns
 	Agent   string // the User-Agent, such as drm/1.2.0
 	Host    string // sent as WebHook-Request-Origin; the same on all nodes
-	Meter   resources.Meter
-	Logger  *slog.Logger       // optional
-	Budgets *resources.Budgets // for host_limit; if nil, the node assumes that it is alone
+	Meter   metrics.Meter
+	Logger  *slog.Logger    // optional
+	Budgets *pacing.Budgets // for host_limit; if nil, the node assumes that it is alone
 	// Publish publishes notices and copies of dead letters. If it is nil, none are published.
 	Publish func(context.Context, []events.Event) []events.Receipt
 }
 
 // Runner runs webhooks. It implements cluster.Runner.
 type Runner struct {
-	log     *events.Log
+	log     *eventlog.Log
 	book    *state.Book
-	clients *post.Clients
+	clients *httpclient.Clients
 	nats    *natsconn.Conns
 	ackWait time.Duration // of JetStream consumers; 0 for the default
 	agent   string
 	host    string
-	meter   resources.Meter
+	meter   metrics.Meter
 	logger  *slog.Logger
 
-	budgets  *resources.Budgets // for host_limit
+	budgets  *pacing.Budgets // for host_limit
 	gate     startGate
 	intents  limit.Slots // see writer_intent.go
 	notifier *notice.Notifier
@@ -155,14 +156,14 @@ func New(o Options) *Runner {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	if o.Budgets == nil {
-		o.Budgets = resources.NewBudgets(func() int { return 1 }, o.Meter)
+		o.Budgets = pacing.NewBudgets(func() int { return 1 }, o.Meter)
 	}
 	queueMemory, requestMemory := footprint.NewWebhookBudgets()
 	return &Runner{
 		budgets: o.Budgets, log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS, intents: limit.NewSlots(maxUnwrittenIntents),
 		agent: o.Agent, host: o.Host, meter: o.Meter, logger: o.Logger, notifier: notice.NewNotifier(o.Book, o.Publish, o.Logger),
 		memory: queueMemory, requestMemory: requestMemory,
-		lazy: newLazyCursors(func() inventory.Slack { return o.Log.Slack.Find() }),
+		lazy: newLazyCursors(func() eventlog.Slack { return o.Log.Slack.Find() }),
 	}
 }
 
@@ -218,6 +219,6 @@ func (r *Runner) openSource(s *spec, c cluster.Claim) source {
 	}
 	return natslog.Open(s.Source.jetstream, natslog.Options{
 		Conns: r.nats, Consumer: natslog.ConsumerFor(c.Key.Kind, c.Key.ID), Room: 4*maxUnsettled + 16*s.Concurrency, AckWait: r.ackWait,
-		Newest: func() bool { return c.MayWrite(events.Form) },
+		Newest: func() bool { return c.MayWrite(eventlog.FormOwnID) },
 	})
 }

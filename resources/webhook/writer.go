@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/resources/internal/fence"
 )
 
 const (
@@ -171,7 +171,7 @@ func (w *writer) retryWhileRefused(write func() error) error {
 		case w.refusals <- err:
 		default: // the loop has not received the previous refusal yet
 		}
-		if resources.Wait(w.ctx, writeRetryDelay) != nil {
+		if fence.Wait(w.ctx, writeRetryDelay) != nil {
 			return err
 		}
 	}

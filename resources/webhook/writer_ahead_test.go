@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
 )
 
 // newAheadWriter returns a writer and a delivery that it may send ahead.

@@ -45,8 +45,8 @@ type intentGate struct {
 	waited      time.Duration // with a connection
 }
 
-// runAttempt calls attempt, which must pass beforeWrite to package post. If etcd was too slow for the connection, it
-// waits for the intent and then calls attempt again. It returns errStopped if the run stopped before the intent.
+// runAttempt calls attempt, which must pass beforeWrite to package httpclient. If etcd was too slow for the connection,
+// it waits for the intent and then calls attempt again. It returns errStopped if the run stopped before the intent.
 func (g *intentGate) runAttempt(attempt func(beforeWrite writeHook) outcome) (outcome, error) {
 	defer func() {
 		if g.releaseSlot != nil {

@@ -15,7 +15,8 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // blockedStdout returns a standard output that blocks until open is called.
@@ -77,10 +78,10 @@ func TestFullBuffer(t *testing.T) {
 		drops int
 		then  []string
 	}{
-		"block":       {resources.StateSinkBlocked, 0, []string{"m0", "m1", "m2", "m3", "m4", "m5", "m6", "m7", "m8", "m9"}},
+		"block":       {control.StateSinkBlocked, 0, []string{"m0", "m1", "m2", "m3", "m4", "m5", "m6", "m7", "m8", "m9"}},
 		"drop_newest": {"", 7, []string{"m0", "m1", "m2", "7 dropped"}},
 		"drop_oldest": {"", 7, []string{"m0", "7 dropped", "m8", "m9"}},
-		"disconnect":  {resources.StateBackingOff, 1, []string{"m0", "m1", "m2"}},
+		"disconnect":  {control.StateBackingOff, 1, []string{"m0", "m1", "m2"}},
 	} {
 		t.Run(policy, func(t *testing.T) {
 			ponged := make(chan struct{}, 10)
@@ -100,12 +101,12 @@ func TestFullBuffer(t *testing.T) {
 			} else {
 				receive(t, ponged, "the ping was not answered")
 			}
-			if n := h.count.of(h.count.dropped, resources.DropBufferFull); n != test.drops {
+			if n := h.count.of(h.count.dropped, metrics.DropBufferFull); n != test.drops {
 				t.Errorf("%d dropped, want %d", n, test.drops)
 			}
 			open()
-			if test.state == resources.StateSinkBlocked {
-				h.awaitState(resources.StateConnected)
+			if test.state == control.StateSinkBlocked {
+				h.awaitState(control.StateConnected)
 			}
 			for _, want := range test.then {
 				if got := fmt.Sprint(h.nextEvent()["data"]); got != want && !strings.Contains(got, "too slow: "+want) {
@@ -145,9 +146,9 @@ func TestBurstWhileSinkIsBlocked(t *testing.T) {
 	if grown := heapSize() - before; grown > burst*size/5 {
 		t.Errorf("%d MiB more are in use", grown>>20)
 	}
-	h.awaitError(resources.StateSinkBlocked, "too slow")
+	h.awaitError(control.StateSinkBlocked, "too slow")
 	open()
-	h.awaitState(resources.StateConnected)
+	h.awaitState(control.StateConnected)
 	for i := 1; i <= burst; {
 		e := h.nextEvent()
 		seq, _ := strconv.Atoi(e["drmseq"].(string))
@@ -156,7 +157,7 @@ func TestBurstWhileSinkIsBlocked(t *testing.T) {
 		}
 		i = seq + 1
 	}
-	if n := h.count.of(h.count.dropped, resources.DropBufferFull); n != burst-1000 {
+	if n := h.count.of(h.count.dropped, metrics.DropBufferFull); n != burst-1000 {
 		t.Errorf("%d dropped, want all but 1000", n)
 	}
 }
@@ -186,9 +187,9 @@ func TestBlockedIsNotLate(t *testing.T) {
 			t.Errorf("%d messages were read while the sink was blocked, want 2", n)
 		}
 		open()
-		for c := (cluster.Condition{}); c.State != resources.StateConnected; {
-			if c = receive(t, h.conditions, "neither connected nor in trouble"); c.State == resources.StateBackingOff {
-				t.Fatalf("%s with %v, want %s", c.State, c.Err, resources.StateConnected)
+		for c := (cluster.Condition{}); c.State != control.StateConnected; {
+			if c = receive(t, h.conditions, "neither connected nor in trouble"); c.State == control.StateBackingOff {
+				t.Fatalf("%s with %v, want %s", c.State, c.Err, control.StateConnected)
 			}
 		}
 	})
@@ -207,7 +208,7 @@ func TestBlockedIsNotSilent(t *testing.T) {
 		stdout, open := blockedStdout(&h)
 		defer open()
 		h = startInMemory(t, dial, `, "buffer": {"max_messages": 1}, "ping": {"interval": "100ms", "timeout": "1s"}`, stdout)
-		h.awaitState(resources.StateSinkBlocked)
+		h.awaitState(control.StateSinkBlocked)
 		time.Sleep(1300 * time.Millisecond) // the sink's time for one message, longer than the ping interval plus timeout
 		open()
 		for i, want := range []string{"m0", "m1", large, "m3"} {
@@ -215,7 +216,7 @@ func TestBlockedIsNotSilent(t *testing.T) {
 				t.Fatalf("event %d is %.20v, want %.20s", i, got, want)
 			}
 		}
-		if n := h.count.of(h.count.connects, resources.ConnectOK); n != 1 {
+		if n := h.count.of(h.count.connects, metrics.ConnectOK); n != 1 {
 			t.Errorf("connected %d times, want once", n)
 		}
 	})
@@ -231,7 +232,7 @@ func TestEndWhileSinkHangs(t *testing.T) {
 		h = startInMemory(t, serveInMemory(t, flood(50, closedChan(), ponged)), "", stdout)
 		receive(t, ponged, "the ping was not answered")
 		_ = h.stopPromptly(cluster.ErrTrustEnded)
-		if n := h.count.of(h.count.dropped, resources.DropStopped); n != 50 {
+		if n := h.count.of(h.count.dropped, metrics.DropStopped); n != 50 {
 			t.Errorf("%d counted as dropped, want 50", n)
 		}
 	})
@@ -259,7 +260,7 @@ func TestServerHangsUpWhileBlocked(t *testing.T) {
 	stdout, open := blockedStdout(&h)
 	defer open()
 	h = startWith(t, url, `, "buffer": {"max_messages": 1}, "ping": {"interval": "100ms", "timeout": "10s"}, "reconnect": {"initial": "100ms"}`, stdout, nil)
-	h.awaitState(resources.StateSinkBlocked)
+	h.awaitState(control.StateSinkBlocked)
 	close(blocked)
 	gone := receive(t, cut, "the server does not hang up")
 	elapse(readAfterWriteErrorTimeout + 400*time.Millisecond) // pings fail meanwhile

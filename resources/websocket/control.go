@@ -10,9 +10,10 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/internal/feed/relink"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/relink"
 )
 
 // compileControl validates the control rules, and lists those with relink.Action.
@@ -23,7 +24,7 @@ func (s *spec) compileControl() error {
 		if all = append(all, relink.Rule(c)); c.Do == relink.Action {
 			s.relinks = append(s.relinks, relink.Rule(c))
 		} else if slices.ContainsFunc([]string{"status", "headers", "event", "close_code", "login"}, c.When.Uses) {
-			errs = append(errs, resources.Wrong(fmt.Sprintf("control[%d].when", i), "may use only data and resume, unless do is auth_failed"))
+			errs = append(errs, specs.Wrong(fmt.Sprintf("control[%d].when", i), "may use only data and resume, unless do is auth_failed"))
 		}
 	}
 	return errors.Join(append(errs, all.Check())...)
@@ -80,7 +81,7 @@ func (s *session) applyControl(i int, do string, m received) error {
 // resubscribeState tracks subscriptions that a control rule resends. They use the same backoff as reconnects. Otherwise
 // a server that refuses a subscription would be flooded with retries, and might ban the client.
 type resubscribeState struct {
-	backoff    resources.Pauses
+	backoff    pacing.Pauses
 	sentAt     time.Time // when the subscriptions were last sent
 	dueAt      time.Time // when to resend them; zero if not scheduled
 	acceptedAt time.Time // when they count as accepted unless the server objects; zero if they already do

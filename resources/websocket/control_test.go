@@ -9,7 +9,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 // awaitProblem returns the first condition that has an error.
@@ -35,7 +35,7 @@ func TestOpenConnectionReportsNoAttempts(t *testing.T) {
 		"keepalive":   `, "network": {"allow_http": true}, "keepalive_http": {"url": "` + api + `", "interval": "100ms"}`,
 	} {
 		t.Run(name, func(t *testing.T) {
-			if c := start(t, url, fields).awaitProblem(); c.State != resources.StateConnected || c.Attempts != 0 || !c.NextTry.IsZero() {
+			if c := start(t, url, fields).awaitProblem(); c.State != control.StateConnected || c.Attempts != 0 || !c.NextTry.IsZero() {
 				t.Errorf("got %+v, want connected without Attempts and NextTry", c)
 			}
 		})
@@ -46,7 +46,7 @@ func TestOpenConnectionReportsNoAttempts(t *testing.T) {
 func TestResubscribeDuringHandshake(t *testing.T) {
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { writeTexts(conn, `{"error":"try later"}`) })
 	h := start(t, url, `, "handshake": [{"expect": "data.ok == true"}], "control": [{"when": "data.error != nil", "do": "resubscribe"}]`)
-	if c := h.awaitProblem(); c.State != resources.StateBackingOff || !strings.Contains(c.Err.Error(), "try later") {
+	if c := h.awaitProblem(); c.State != control.StateBackingOff || !strings.Contains(c.Err.Error(), "try later") {
 		t.Errorf("got %+v, want backing_off with the server's message", c)
 	}
 }

@@ -14,10 +14,14 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/internal/feed/tlsresume"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Buffer sizes of a connection. The read buffer lives as long as the connection, so it is small; longer frames bypass
@@ -81,7 +85,7 @@ func (sock *socket) shakeHands(url string, header http.Header, subprotocols []st
 		ctx := limit.WithConnectTimeout(sock.connector.Bind(sock.ctx), time.Duration(sock.spec.HandshakeTimeout), os.ErrDeadlineExceeded)
 		defer ctx.Cancel()
 		conn, resp, err = sock.newDialer(subprotocols, opened).DialContext(ctx, url, header)
-		if *opened != nil && !(*opened).endHandshake() || err != nil && resources.Ended(ctx) {
+		if *opened != nil && !(*opened).endHandshake() || err != nil && fence.Ended(ctx) {
 			conn, resp, err = nil, nil, context.Cause(ctx)
 		}
 	})
@@ -93,12 +97,12 @@ func (s *spec) handshakeTimeoutError() error {
 	return fmt.Errorf("no response within %s (handshake_timeout)", time.Duration(s.HandshakeTimeout))
 }
 
-// dialFunc opens the connection underneath a WebSocket. It has the signature of resources.Guard.Connect.
-type dialFunc func(ctx context.Context, n resources.Network, network, addr string) (net.Conn, error)
+// dialFunc opens the connection underneath a WebSocket. It has the signature of egress.Guard.Connect.
+type dialFunc func(ctx context.Context, n egress.Network, network, addr string) (net.Conn, error)
 
 // startTLS is the default of Runner.startTLS.
 func startTLS(ctx context.Context, s *spec, conn net.Conn, addr string) (net.Conn, error) {
-	return tlsresume.Client(ctx, s.TLS, s.Network, conn, addr, "http/1.1")
+	return egress.ResumeTLS(ctx, s.TLS, s.Network, conn, addr, "http/1.1")
 }
 
 // newDialer returns a dialer with the spec's settings. It stores the connection that it opens in opened.
@@ -152,14 +156,14 @@ func (sock *socket) buildHeader(to dialTarget) (c credentials, err error) {
 	if to.primary && sock.httpClients != nil && sock.httpClients.cookies != "" && c.header.Get("Cookie") == "" {
 		c.header.Set("Cookie", sock.httpClients.cookies)
 	}
-	c.header.Set(resources.FenceHeader, strconv.FormatInt(sock.epoch, 10))
+	c.header.Set(cluster.FenceHeader, strconv.FormatInt(sock.epoch, 10))
 	return c, nil
 }
 
 // handleRefusal classifies a handshake response that is not a valid upgrade. It also applies the response's side
 // effects on compression, the resume state and tokens.
 func (sock *socket) handleRefusal(to dialTarget, sent credentials, resp *http.Response) *failure {
-	body := resources.ReadRefusal(resp.Body)
+	body := httpx.ReadRefusal(resp.Body)
 	cause := statusFailure("connect", pipeline.Response{
 		Status: resp.StatusCode, Header: resp.Header, Body: body, Anonymous: to.foreign, HasLogin: sock.spec.hasLogin(), Rules: sock.spec.relinks,
 	})
@@ -174,9 +178,9 @@ func (sock *socket) handleRefusal(to dialTarget, sent credentials, resp *http.Re
 	}
 	if sock.resume.isInvalidatedBy(resp, body) {
 		sock.resume.reset()
-		cause.State, cause.Retry = resources.StateBackingOff, pipeline.RetryBackoff
-		cause.Err = fmt.Errorf("the session can't be resumed (resume.invalid_when): the server responded %d%s", cause.Status, resources.Said(body))
-		sock.gap = cmp.Or(sock.gap, &resources.Gap{})
+		cause.State, cause.Retry = control.StateBackingOff, pipeline.RetryBackoff
+		cause.Err = fmt.Errorf("the session can't be resumed (resume.invalid_when): the server responded %d%s", cause.Status, httpx.Said(body))
+		sock.gap = cmp.Or(sock.gap, &sink.Gap{})
 		sock.gap.Reason = cause.Error()
 	}
 	if hasAuth(&sock.spec.Auth) && !to.foreign {

@@ -18,9 +18,10 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/certtest"
 	"github.com/drm-cluster/drm/internal/testing/long"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 // serveHTTP starts a plain HTTP server with handler f and returns its URL.
@@ -65,7 +66,7 @@ func TestURLFrom(t *testing.T) {
 			t.Errorf("connection %d has ticket %s", i+1, got)
 		}
 	}
-	if c := h.awaitState(resources.StateBackingOff); strings.Contains(c.Err.Error(), "ticket") {
+	if c := h.awaitState(control.StateBackingOff); strings.Contains(c.Err.Error(), "ticket") {
 		t.Errorf("the url is shown: %v", c.Err)
 	}
 }
@@ -82,13 +83,13 @@ func TestURLFromAnswers(t *testing.T) {
 		status                  int
 		answer, state, wantText string
 	}{
-		"unauthorized": {401, `{"url": "ws://127.0.0.1:1/"}`, resources.StateAuthFailed, "request url_from: the server responded 401"},
-		"throttled":    {429, ``, resources.StateBackingOff, "429"},
-		"an error":     {200, `{"ok": false, "error": "invalid"}`, resources.StateBackingOff, "extract found no string"},
-		"no JSON":      {200, `<html>`, resources.StateBackingOff, "request url_from: extract: "},
-		"no websocket": {200, `{"url": "https://x.example/secret"}`, resources.StateBackingOff, `has the scheme "https"`},
-		"large":        {200, strings.Repeat("x", maxResponseSize+1), resources.StateBackingOff, "more than 65536 bytes"},
-		"forbidden":    {200, `{"url": "ws://127.0.0.1:7/"}`, resources.StateBackingOff, "network.ports"},
+		"unauthorized": {401, `{"url": "ws://127.0.0.1:1/"}`, control.StateAuthFailed, "request url_from: the server responded 401"},
+		"throttled":    {429, ``, control.StateBackingOff, "429"},
+		"an error":     {200, `{"ok": false, "error": "invalid"}`, control.StateBackingOff, "extract found no string"},
+		"no JSON":      {200, `<html>`, control.StateBackingOff, "request url_from: extract: "},
+		"no websocket": {200, `{"url": "https://x.example/secret"}`, control.StateBackingOff, `has the scheme "https"`},
+		"large":        {200, strings.Repeat("x", maxResponseSize+1), control.StateBackingOff, "more than 65536 bytes"},
+		"forbidden":    {200, `{"url": "ws://127.0.0.1:7/"}`, control.StateBackingOff, "network.ports"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			from := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -162,8 +163,8 @@ func TestTokenRefresh(t *testing.T) {
 				}
 			}
 			if status == http.StatusForbidden { // a first 401 is not reported
-				h.awaitState(resources.StateBackingOff) // the first connection has ended
-				h.awaitError(resources.StateBackingOff, "403")
+				h.awaitState(control.StateBackingOff) // the first connection has ended
+				h.awaitError(control.StateBackingOff, "403")
 			}
 		})
 	}
@@ -220,7 +221,7 @@ func TestThroughAProxy(t *testing.T) {
 	if e := h.nextEvent(); e["data"] != "through" {
 		t.Errorf("received %v", e)
 	}
-	h.awaitState(resources.StateConnected)
+	h.awaitState(control.StateConnected)
 }
 
 // The server supplies the resume URL, so it is subject to the spec's restrictions. After a failure there, the primary
@@ -244,8 +245,8 @@ func TestResumeURL(t *testing.T) {
 				fields: `, "reconnect": {"initial": "100ms"}, "subscribe": ["{}"], "resume": {"capture": {"url": "data.url"}, "url": "${resume.url}"}`,
 			})
 			receive(t, dials, "not connected")
-			h.awaitError(resources.StateBackingOff, "closed")
-			h.awaitError(resources.StateBackingOff, test.trouble)
+			h.awaitError(control.StateBackingOff, "closed")
+			h.awaitError(control.StateBackingOff, test.trouble)
 			receive(t, dials, "not connected again")
 		})
 	}
@@ -348,7 +349,7 @@ func TestURLFromStaysSecure(t *testing.T) {
 	t.Cleanup(from.Close)
 	h := launch(t, setup{fields: `{"url_from": {"url": "` + from.URL + `", "tls": {"insecure_skip_verify": true}, "extract": "data.url"},
 		"network": {"ports": [` + portOf(from.URL) + `, ` + portOf(url) + `]}, "auth": {"type": "bearer", "token": "hush"}}`})
-	h.awaitError(resources.StateBackingOff, "is not wss")
+	h.awaitError(control.StateBackingOff, "is not wss")
 }
 
 // The scheme is case-insensitive.
@@ -359,7 +360,7 @@ func TestSchemeInCapitals(t *testing.T) {
 	url := serveTLS(t, a, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
 	h := start(t, strings.Replace(url, "wss:", "WSS:", 1), `, "tls": {"ca_file": "`+a.Cert("ca")+`", "server_name": "feed.example",
 		"cert_file": "`+a.Cert("client")+`", "key_file": "`+a.Key("client")+`"}`)
-	h.awaitState(resources.StateConnected)
+	h.awaitState(control.StateConnected)
 }
 
 // handshake_timeout also applies to an unresponsive token endpoint.
@@ -369,7 +370,7 @@ func TestUnresponsiveTokenEndpoint(t *testing.T) {
 	t.Cleanup(func() { close(done) })
 	h := start(t, "ws://127.0.0.1:1/", `, "handshake_timeout": "200ms", "network": {"allow_http": true, "ports": [1, `+portOf(tokens)+`]},
 		"auth": {"type": "oauth2_client_credentials", "token_url": "`+tokens+`", "client_id": "drm", "client_secret": "hush"}`)
-	h.awaitError(resources.StateBackingOff, "handshake_timeout")
+	h.awaitError(control.StateBackingOff, "handshake_timeout")
 }
 
 // serveTLS serves WebSockets as feed.example to clients with a certificate from the CA. The server prefers HTTP/2.
@@ -396,10 +397,10 @@ func TestTLS(t *testing.T) {
 	})
 	h := start(t, url, `, "tls": {"ca_file": "`+a.Cert("ca")+`", "server_name": "feed.example",
 		"cert_file": "`+a.Cert("client")+`", "key_file": "`+a.Key("client")+`", "min_version": "1.3"}`)
-	h.awaitState(resources.StateConnected)
+	h.awaitState(control.StateConnected)
 	r := receive(t, seen, "nobody came")
 	if r.Proto != "HTTP/1.1" || r.TLS.NegotiatedProtocol != "http/1.1" || r.TLS.ServerName != "feed.example" ||
-		r.TLS.PeerCertificates[0].Subject.CommonName != "client" || r.Header.Get(resources.FenceHeader) != "77" {
+		r.TLS.PeerCertificates[0].Subject.CommonName != "client" || r.Header.Get(cluster.FenceHeader) != "77" {
 		t.Errorf("%s, %+v, %v", r.Proto, r.TLS, r.Header)
 	}
 }
@@ -411,7 +412,7 @@ func TestTLSSessionIsResumed(t *testing.T) {
 		_ = readUntilClosed(conn)
 	}))
 	for _, want := range []bool{false, true} {
-		start(t, url, `, "tls": {"insecure_skip_verify": true}`).awaitState(resources.StateConnected)
+		start(t, url, `, "tls": {"insecure_skip_verify": true}`).awaitState(control.StateConnected)
 		if got := receive(t, resumed, "nobody came"); got != want {
 			t.Errorf("resumed is %t, want %t", got, want)
 		}
@@ -429,8 +430,8 @@ func TestTLSTrouble(t *testing.T) {
 	trouble := func(url, tls, wantText string) {
 		t.Helper()
 		h := start(t, url, `, "tls": {`+tls+`}`)
-		h.awaitError(resources.StateBackingOff, wantText)
-		if h.count.of(h.count.connects, resources.ConnectFailed) != 1 {
+		h.awaitError(control.StateBackingOff, wantText)
+		if h.count.of(h.count.connects, metrics.ConnectFailed) != 1 {
 			t.Errorf("%s: counted as %v", tls, h.count.connects)
 		}
 	}

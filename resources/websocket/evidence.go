@@ -4,8 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // A server that has forgotten a session rarely refuses to resume it. It greets the client with a new session, or goes on
@@ -46,9 +47,9 @@ const (
 
 // evidence is what a connection has shown about its resume.
 type evidence struct {
-	awaited  bool           // the server was asked to resume, and has not shown yet whether it does
-	captured []string       // the names of the values that this connection has captured
-	excused  *resources.Gap // the gap that the resume seems to have filled; nil once it is reported
+	awaited  bool      // the server was asked to resume, and has not shown yet whether it does
+	captured []string  // the names of the values that this connection has captured
+	excused  *sink.Gap // the gap that the resume seems to have filled; nil once it is reported
 	// overlaps means that the previous connection is still open. Positions then say nothing, because either connection
 	// may have the next message.
 	overlaps bool
@@ -69,7 +70,7 @@ func (s *session) awaitEvidence() {
 	s.evidence = evidence{awaited: s.resumed && !s.gapIsCertain, outdated: s.resumed && s.resume.isOutdated()}
 	if old := s.oldSession; old != nil && s.gap == nil {
 		from := old.transport.watermark.FindGapStart()
-		s.evidence = evidence{overlaps: true, excused: &resources.Gap{From: from, Reason: "the server requested a connection to another url"}}
+		s.evidence = evidence{overlaps: true, excused: &sink.Gap{From: from, Reason: "the server requested a connection to another url"}}
 	}
 }
 
@@ -155,7 +156,7 @@ func (t *trait) judgeFirst(previous, next string, isOutdated bool) verdict {
 func formatCaptured(v any) (string, bool) {
 	text, ok := pipeline.FormatScalar(v)
 	if !ok {
-		encoded, _ := resources.Canonical(v) // a value that can't be encoded can't be stored either
+		encoded, _ := expr.Canonical(v) // a value that can't be encoded can't be stored either
 		text = string(encoded)
 	}
 	return text, v != nil

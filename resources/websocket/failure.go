@@ -12,9 +12,12 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/internal/feed/relink"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/relink"
 )
 
 // failure is a pipeline.Failure with what it means for the connection and its tokens.
@@ -34,7 +37,7 @@ func newFailure(retry pipeline.Retry, format string, args ...any) *failure {
 
 // dialFailure returns the failure for an attempt that got no response.
 func dialFailure(err error) *failure {
-	return &failure{Failure: *pipeline.ClassifyError(fmt.Errorf("connect: %w", resources.ExplainTLS(err)))}
+	return &failure{Failure: *pipeline.ClassifyError(fmt.Errorf("connect: %w", egress.ExplainTLS(err)))}
 }
 
 // declaredFailure returns the failure for a message or close frame that matches a control rule with relink.Action.
@@ -44,8 +47,8 @@ func declaredFailure(what string) *failure {
 
 // statusFailure returns the failure for an unexpected HTTP response. action describes the request in the error message.
 func statusFailure(action string, r pipeline.Response) *failure {
-	if resources.TooMany(r.Status) || r.Status == http.StatusServiceUnavailable || r.Status == http.StatusForbidden {
-		r.Asked = resources.RetryAfter(r.Header, time.Now(), time.Hour)
+	if httpx.TooMany(r.Status) || r.Status == http.StatusServiceUnavailable || r.Status == http.StatusForbidden {
+		r.Asked = httpx.RetryAfter(r.Header, time.Now(), time.Hour)
 	}
 	cause := &failure{Failure: *pipeline.ClassifyResponse(action, r)}
 	switch r.Status {
@@ -101,7 +104,7 @@ func (s *session) classifyError(err error) *failure {
 	case errors.Is(err, websocket.ErrReadLimit):
 		cause := newFailure(pipeline.RetryMax, "received a message of more than %d bytes; see max_message_size and max_decompressed_size",
 			s.spec.messageLimit())
-		s.feed.CountLoss(resources.DropTooBig, 1, cause)
+		s.feed.CountLoss(metrics.DropTooBig, 1, cause)
 		return cause
 	case writeFailure != nil:
 		return writeFailure
@@ -137,6 +140,6 @@ func (s *session) silenceFailure() *failure {
 	if idle := time.Duration(s.spec.IdleTimeout); idle > 0 && time.Since(times.Later(s.heardAt, s.waitingSince)) >= idle {
 		cause = newFailure(pipeline.RetryBackoff, "silent: no message for %s (idle_timeout)", idle)
 	}
-	cause.State = resources.StateSilent
+	cause.State = control.StateSilent
 	return cause
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // Each close code gets the retry policy that RFC 6455 and common practice suggest. The spec's lists take precedence.
@@ -38,8 +38,8 @@ func TestClosesAtOnce(t *testing.T) {
 			`, "reconnect": {"initial": "100ms", "max": "200ms", "jitter": "none"}`, nil)
 		begun := time.Now()
 		for range 8 {
-			h.awaitState(resources.StateConnected)
-			h.awaitState(resources.StateBackingOff)
+			h.awaitState(control.StateConnected)
+			h.awaitState(control.StateBackingOff)
 		}
 		if took, want := time.Since(begun), 1300*time.Millisecond; took < want {
 			t.Errorf("seven more attempts took %s, want at least %s", took, want)
@@ -53,8 +53,8 @@ func TestWaitsForTheConnectLimit(t *testing.T) {
 	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) {})
 	h := start(t, url, `, "reconnect": {"initial": "100ms"}, "connect_limit": {"rate": "1/s", "burst": 1, "max_connections": 1}`)
 	for range 2 {
-		h.awaitState(resources.StateWaiting)
-		h.awaitState(resources.StateConnected)
+		h.awaitState(control.StateWaiting)
+		h.awaitState(control.StateConnected)
 	}
 }
 
@@ -69,7 +69,7 @@ func TestFatalCloseCode(t *testing.T) {
 		t.Errorf("Run returned %v, want a permanent error", err)
 	}
 	h = start(t, url, "")
-	h.awaitError(resources.StateBackingOff, `code 4004 "bad token"`)
+	h.awaitError(control.StateBackingOff, `code 4004 "bad token"`)
 }
 
 // Every close from the server is reported and answered, with the same code or as a protocol violation. The codes that a
@@ -98,9 +98,9 @@ func TestServerCloseCodes(t *testing.T) {
 			answer <- readUntilClosed(conn)
 		})
 		h := start(t, url, `, "reconnect": {"initial": "1m", "jitter": "none"}`)
-		state := resources.StateBackingOff
+		state := control.StateBackingOff
 		if test.answer == unauthorized {
-			state = resources.StateAuthFailed
+			state = control.StateAuthFailed
 		}
 		if c := h.awaitState(state); !strings.Contains(c.Err.Error(), test.wantText) {
 			t.Errorf("closed with %q: %v, want %s", payload, c.Err, test.wantText)
@@ -115,6 +115,6 @@ func TestServerCloseCodes(t *testing.T) {
 func TestEndWithoutACloseFrame(t *testing.T) {
 	for _, after := range []time.Duration{0, 50 * time.Millisecond} {
 		url := serveWebsocket(t, func(*websocket.Conn, *http.Request) { elapse(after) })
-		start(t, url, `, "reconnect": {"initial": "1m"}`).awaitError(resources.StateBackingOff, "the server closed it without a close frame")
+		start(t, url, `, "reconnect": {"initial": "1m"}`).awaitError(control.StateBackingOff, "the server closed it without a close frame")
 	}
 }

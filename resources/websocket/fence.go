@@ -12,7 +12,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/fence"
 )
 
 // Time limits for a connection whose run has ended.
@@ -123,7 +123,7 @@ func (c *fencedConn) shutdown() {
 
 // isStopping reports whether the run has ended, but this node still holds the resource.
 func (c *fencedConn) isStopping() bool {
-	if !resources.Ended(c.ctx) {
+	if !fence.Ended(c.ctx) {
 		return false
 	}
 	_, ok := c.closeCode()

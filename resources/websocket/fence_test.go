@@ -14,7 +14,8 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/egress"
 )
 
 // newOpenConn returns a fencedConn that is past its handshake, and its peer.
@@ -106,11 +107,11 @@ func TestCloseFrameOfHandOff(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				closed := make(chan error, 1)
 				dial := serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) { closed <- readUntilClosed(conn) })
-				h := startInMemory(t, func(ctx context.Context, n resources.Network, network, addr string) (net.Conn, error) {
+				h := startInMemory(t, func(ctx context.Context, n egress.Network, network, addr string) (net.Conn, error) {
 					conn, err := dial(ctx, n, network, addr)
 					return slowConn{conn, test.delay}, err
 				}, `, "close_on_handover": 4000`, nil)
-				h.awaitState(resources.StateConnected)
+				h.awaitState(control.StateConnected)
 				synctest.Wait()
 				test.end(h, h.runner.sockets["feed"].live.Load())
 				if err := receive(t, closed, "the connection stayed open"); !websocket.IsCloseError(err, test.code) {

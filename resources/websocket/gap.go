@@ -4,8 +4,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // A gap opens when a connection or its subscriptions end, and stays open until new ones work:
@@ -19,20 +20,20 @@ import (
 // openGap records from when messages may be missing after the session has ended.
 func (s *session) openGap(cause *failure) {
 	from, caughtUpAt := s.transport.watermark.FindGapStart(), s.findCaughtUp()
-	if cause.State == resources.StateSilent { // pongs may have gone on without data
+	if cause.State == control.StateSilent { // pongs may have gone on without data
 		from, caughtUpAt = times.Earlier(from, s.heardAt), times.Earlier(caughtUpAt, s.heardAt)
 	}
 	uptime := time.Since(s.openedAt)
 	s.resume.markDisconnected(caughtUpAt, uptime, s.gap == nil || uptime >= pipeline.QuietWait)
 	if s.gap == nil { // otherwise this connection has never worked
-		s.gap, s.gapIsCertain = &resources.Gap{From: from, Reason: cause.Error()}, false
+		s.gap, s.gapIsCertain = &sink.Gap{From: from, Reason: cause.Error()}, false
 	}
 }
 
 // openSubscriptionGap opens a gap on a connection whose server has ended its subscriptions.
 func (s *session) openSubscriptionGap(cause error) {
 	if s.gap == nil {
-		s.gap = &resources.Gap{From: s.transport.watermark.FindGapStart(), Reason: cause.Error()}
+		s.gap = &sink.Gap{From: s.transport.watermark.FindGapStart(), Reason: cause.Error()}
 	}
 	s.gapIsCertain, s.evidence.awaited = true, false
 }

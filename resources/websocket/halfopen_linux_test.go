@@ -12,7 +12,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 // A half-open connection is detected within the ping interval and timeout, although there is no reset and the kernel
@@ -27,9 +27,9 @@ func TestHalfOpen(t *testing.T) {
 	ip(t, "link set lo up")
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
 	h := start(t, url, quickPing+`, "reconnect": {"initial": "1m", "jitter": "none"}`)
-	h.awaitState(resources.StateConnected)
+	h.awaitState(control.StateConnected)
 	ip(t, "link set lo down")
-	h.awaitError(resources.StateSilent, "ping.timeout")
+	h.awaitError(control.StateSilent, "ping.timeout")
 	ip(t, "link set lo up") // so that the server sees the disconnect
 }
 

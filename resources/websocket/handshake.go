@@ -9,8 +9,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/internal/base/mask"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // establish runs the spec's handshake steps and then subscribes or resumes. The connection counts as connected
@@ -153,7 +154,7 @@ func (u *unexpectedMessages) explainFailure(step int, cause *failure) *failure {
 
 // quoteReason returns ": " and the server's reason in m: the usual members of an error, or else the start of m.
 func quoteReason(m received) string {
-	if said := resources.Said(m.data); said != "" {
+	if said := httpx.Said(m.data); said != "" {
 		return said
 	}
 	return quoteMessage(m)
@@ -166,13 +167,13 @@ func quoteMessage(m received) string {
 		return fmt.Sprintf(": %d bytes of binary data", len(m.data))
 	}
 	issued, _ := mask.ListSecrets(string(m.data))
-	return resources.Words([]byte(": " + mask.Values(string(m.data), issued))) // with the colon, JSON and XML count as text
+	return httpx.Words([]byte(": " + mask.Values(string(m.data), issued))) // with the colon, JSON and XML count as text
 }
 
 // removeGreeting returns the items of an expected message without the greeting. The greeting is the message itself or,
 // if the message is a list, the first item that would have satisfied the step alone.
 func (s *handshakeStep) removeGreeting(items []any, values exprEnv) []any {
-	_, isList := resources.List(values.Data)
+	_, isList := expr.List(values.Data)
 	for i, one := range items {
 		alone, _ := s.Expect.Eval(exprEnv{Data: []any{one}, Resume: values.Resume})
 		if isList && alone || reflect.DeepEqual(one, values.Data) {

@@ -15,9 +15,11 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Each handshake response leads to the right state, metric and retry delay.
@@ -29,15 +31,15 @@ func TestHandshakeAnswers(t *testing.T) {
 		result      string
 		low, high   time.Duration // bounds of the retry delay
 	}{
-		{200, [2]string{}, resources.StateBackingOff, "200 OK", resources.ConnectRejected, 0, time.Second},
-		{301, [2]string{"Location", "https://u:p@x.example/new?key=1"}, resources.StateBackingOff, "to https://x.example/new;", resources.ConnectRejected, 30 * time.Second, time.Minute},
-		{401, [2]string{}, resources.StateAuthFailed, "401", resources.ConnectAuth, 5 * time.Second, 10 * time.Second},
-		{403, [2]string{}, resources.StateAuthFailed, "403", resources.ConnectAuth, 5 * time.Second, 10 * time.Second},
-		{404, [2]string{}, resources.StateBackingOff, "404", resources.ConnectRejected, 5 * time.Second, 10 * time.Second},
-		{429, [2]string{"Retry-After", "120"}, resources.StateBackingOff, "429", resources.ConnectThrottled, 2 * time.Minute, 121 * time.Second},
-		{503, [2]string{"Retry-After", "9999999"}, resources.StateBackingOff, "503", resources.ConnectThrottled, time.Hour, time.Hour + time.Second},
-		{503, [2]string{"Retry-After", "soon"}, resources.StateBackingOff, "503", resources.ConnectThrottled, 0, time.Second},
-		{500, [2]string{}, resources.StateBackingOff, "500", resources.ConnectRejected, 0, time.Second},
+		{200, [2]string{}, control.StateBackingOff, "200 OK", metrics.ConnectRejected, 0, time.Second},
+		{301, [2]string{"Location", "https://u:p@x.example/new?key=1"}, control.StateBackingOff, "to https://x.example/new;", metrics.ConnectRejected, 30 * time.Second, time.Minute},
+		{401, [2]string{}, control.StateAuthFailed, "401", metrics.ConnectAuth, 5 * time.Second, 10 * time.Second},
+		{403, [2]string{}, control.StateAuthFailed, "403", metrics.ConnectAuth, 5 * time.Second, 10 * time.Second},
+		{404, [2]string{}, control.StateBackingOff, "404", metrics.ConnectRejected, 5 * time.Second, 10 * time.Second},
+		{429, [2]string{"Retry-After", "120"}, control.StateBackingOff, "429", metrics.ConnectThrottled, 2 * time.Minute, 121 * time.Second},
+		{503, [2]string{"Retry-After", "9999999"}, control.StateBackingOff, "503", metrics.ConnectThrottled, time.Hour, time.Hour + time.Second},
+		{503, [2]string{"Retry-After", "soon"}, control.StateBackingOff, "503", metrics.ConnectThrottled, 0, time.Second},
+		{500, [2]string{}, control.StateBackingOff, "500", metrics.ConnectRejected, 0, time.Second},
 	} {
 		t.Run(fmt.Sprint(test.status), func(t *testing.T) {
 			url := serve(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -79,7 +81,7 @@ func TestWrongAccept(t *testing.T) {
 		fmt.Fprint(conn, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: AAAA\r\n\r\n")
 	})
 	h := start(t, url, "")
-	h.awaitError(resources.StateBackingOff, "Sec-WebSocket-Accept")
+	h.awaitError(control.StateBackingOff, "Sec-WebSocket-Accept")
 }
 
 // A server need not echo client_no_context_takeover, which is only a hint (RFC 7692, section 7.1.1.2), but the library
@@ -97,7 +99,7 @@ func TestCompressionNegotiation(t *testing.T) {
 		writeHandshake(t, w, r, "Sec-WebSocket-Extensions: permessage-deflate; server_no_context_takeover\r\n\r\n").Close()
 	})
 	h := start(t, url, `, "compression": true, "reconnect": {"initial": "100ms"}`)
-	h.awaitError(resources.StateBackingOff, "set compression to false")
+	h.awaitError(control.StateBackingOff, "set compression to false")
 	if e := h.nextEvent(); e["data"] != "hi" {
 		t.Errorf("received %v", e)
 	}
@@ -131,12 +133,12 @@ func TestSubprotocol(t *testing.T) {
 			_ = conn.Close()
 		}
 	})
-	start(t, url, "").awaitError(resources.StateBackingOff, `selected "v9"`)
+	start(t, url, "").awaitError(control.StateBackingOff, `selected "v9"`)
 	url = serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
 	h := start(t, url, `, "subprotocols": ["v1"]`)
-	h.awaitError(resources.StateBackingOff, "subprotocols")
+	h.awaitError(control.StateBackingOff, "subprotocols")
 	h = start(t, url, `, "subprotocols": ["v1", "v2"]`)
-	h.awaitState(resources.StateConnected)
+	h.awaitState(control.StateConnected)
 }
 
 // Endless response headers do not use unbounded memory.
@@ -154,19 +156,19 @@ func TestEndlessHandshake(t *testing.T) {
 		}
 	})
 	h := start(t, url, "")
-	h.awaitError(resources.StateBackingOff, "response is too large")
+	h.awaitError(control.StateBackingOff, "response is too large")
 }
 
 // Without the operator's flag, a spec cannot reach the local machine under any name.
 func TestEgressGuard(t *testing.T) {
 	for _, host := range []string{"127.0.0.1", "localhost", "[::1]", "0.0.0.0"} {
 		var blocked string
-		egressGuard := &resources.Guard{Meter: resources.Meter{Blocked: func(reason string) { blocked = reason }}}
+		egressGuard := &egress.Guard{Meter: metrics.Meter{Blocked: func(reason string) { blocked = reason }}}
 		runner := New(Options{Sinks: sink.NewSet(sink.Options{}), Guard: egressGuard})
 		claim := cluster.Claim{Spec: []byte(`{"url": "ws://` + host + `:1/"}`)}
 		got := make(chan error, 1)
 		claim.Report = func(c cluster.Condition) {
-			if c.State == resources.StateBackingOff {
+			if c.State == control.StateBackingOff {
 				got <- c.Err
 			}
 		}
@@ -176,7 +178,7 @@ func TestEgressGuard(t *testing.T) {
 			defer close(done)
 			_ = runner.Run(ctx, claim)
 		}()
-		if err := receive(t, got, "not refused"); !resources.IsBlocked(err) || blocked == "" {
+		if err := receive(t, got, "not refused"); !egress.IsBlocked(err) || blocked == "" {
 			t.Errorf("%s: %v, counted as %q", host, err, blocked)
 		}
 		stop()
@@ -188,7 +190,7 @@ func TestEgressGuard(t *testing.T) {
 func TestMissingSecret(t *testing.T) {
 	url := serve(t, func(http.ResponseWriter, *http.Request) { t.Error("connected without the secret") })
 	h := start(t, url, `, "headers": {"Authorization": {"from_env": "NOT_SET_ANYWHERE"}}`)
-	h.awaitError(resources.StateBackingOff, "NOT_SET_ANYWHERE is not set")
+	h.awaitError(control.StateBackingOff, "NOT_SET_ANYWHERE is not set")
 }
 
 // On each connection, a challenge is answered with the value captured from it.
@@ -233,6 +235,6 @@ func TestFailedHandshakeQuotesTheServer(t *testing.T) {
 			}
 		})
 		h := start(t, url, `, "secrets": {"k": "sesame"}, "handshake": [{"expect": "data == 'welcome'", "timeout": "1s"}]`)
-		h.awaitError(resources.StateBackingOff, `the server sent 3 messages, first: {"op":"denied","why":"not xxxxx","access_token":"xxxxx"}, and last: <bye/>`)
+		h.awaitError(control.StateBackingOff, `the server sent 3 messages, first: {"op":"denied","why":"not xxxxx","access_token":"xxxxx"}, and last: <bye/>`)
 	}
 }

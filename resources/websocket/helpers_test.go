@@ -21,12 +21,13 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/leaktest"
 	"github.com/drm-cluster/drm/internal/testing/long"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/sink"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // testTimeout is how long a test waits for something that should happen immediately.
@@ -109,8 +110,8 @@ type counts struct {
 	gaps        []time.Duration
 }
 
-func (c *counts) meter() resources.Meter {
-	return resources.Meter{
+func (c *counts) meter() metrics.Meter {
+	return metrics.Meter{
 		Connections: func(_, state string, n int) { c.add(c.connections, state, n) },
 		Connects:    func(_, result string) { c.add(c.connects, result, 1) },
 		Dropped:     func(_, reason string, n int) { c.add(c.dropped, reason, n) },
@@ -190,8 +191,8 @@ func launch(t *testing.T, s setup) *testRun {
 	if s.stdout == nil {
 		s.stdout = h.handleLine
 	}
-	egressGuard := &resources.Guard{AllowLoopback: true}
-	sinks := sink.NewSet(sink.Options{Stdout: s.stdout, Clients: post.NewClients(egressGuard)})
+	egressGuard := &egress.Guard{AllowLoopback: true}
+	sinks := sink.NewSet(sink.Options{Stdout: s.stdout, Clients: httpclient.NewClients(egressGuard)})
 	h.runner = New(Options{Sinks: sinks, Book: s.book, Log: s.log, Guard: egressGuard, Meter: h.count.meter()})
 	if s.dial != nil {
 		h.runner.dialTCP = s.dial
@@ -331,7 +332,7 @@ func TestMain(m *testing.M) {
 	}
 	long.SetParallelism(8)
 	timeouts.Stretch(timeouts.OfFeeds...)
-	os.Exit(leaktest.Run(m, "resources", "resources/websocket"))
+	os.Exit(leaktest.Run(m))
 }
 
 // idleServer accepts websockets and only answers pings, until its standard input ends.

@@ -15,9 +15,10 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/certtest"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // BenchmarkIdle opens idle connections and reports the total process memory per connection as KiB/conn. The server runs
@@ -37,7 +38,7 @@ func BenchmarkIdle(b *testing.B) {
 func benchmarkIdle(b *testing.B, scheme, leaf, fields string) {
 	address := startIdleServer(b, leaf)
 	sinks := sink.NewSet(sink.Options{Stdout: io.Discard})
-	runner := New(Options{Sinks: sinks, Guard: &resources.Guard{AllowLoopback: true}})
+	runner := New(Options{Sinks: sinks, Guard: &egress.Guard{AllowLoopback: true}})
 	ctx, cancel := context.WithCancel(b.Context())
 	defer cancel()
 	var runs sync.WaitGroup
@@ -53,7 +54,7 @@ func benchmarkIdle(b *testing.B, scheme, leaf, fields string) {
 			Node:  "n1",
 			Held:  ctx,
 			Report: func(c cluster.Condition) {
-				if c.State == resources.StateConnected && c.Complete == nil { // only a run's final report sets Complete
+				if c.State == control.StateConnected && c.Complete == nil { // only a run's final report sets Complete
 					<-dialling
 					connected <- struct{}{}
 				}

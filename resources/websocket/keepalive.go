@@ -14,8 +14,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // Bounds for a ping interval that the server requests. They equal those of ping.interval.
@@ -55,7 +56,7 @@ func (s *session) updatePingInterval(values exprEnv) {
 // has no jitter, or the next connection would get the same token.
 func (s *session) chooseLifetime() time.Duration {
 	most := time.Duration(s.spec.MaxLifetime)
-	lifetime := resources.Jitter(most-most/10, most)
+	lifetime := pacing.Jitter(most-most/10, most)
 	if end := s.httpClients.takeTokensEnd(); !end.IsZero() {
 		return min(lifetime, max(time.Until(end), time.Duration(s.spec.Reconnect.Initial)))
 	}
@@ -111,13 +112,13 @@ type keepalive struct {
 	urlResponse  any // from url_from, for this connection
 	alarm        *alarm
 	cancel       context.CancelFunc
-	retries      resources.Pauses
+	retries      pacing.Pauses
 	failingSince time.Time // when the current series of failures began; zero after a success
 }
 
 // startKeepalive starts the periodic keepalive_http request for s.
 func (s *session) startKeepalive() *keepalive {
-	ctx, cancel := resources.WithCancel(s.ctx)
+	ctx, cancel := fence.WithCancel(s.ctx)
 	k := &keepalive{session: s, urlResponse: s.httpClients.urlResponse, cancel: cancel}
 	var first time.Duration // the session's age is unknown, unless url_from has just created it
 	if s.spec.URLFrom != nil && !s.resumed {
@@ -136,7 +137,7 @@ func (k *keepalive) stop() {
 
 func (k *keepalive) nextInterval() time.Duration {
 	interval := time.Duration(k.session.spec.Keepalive.Interval)
-	return resources.Jitter(interval-interval/10, interval)
+	return pacing.Jitter(interval-interval/10, interval)
 }
 
 // sendRequest makes one request and returns the delay until the next, or 0 if there is none. When the session has

@@ -12,7 +12,8 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/metrics"
 )
 
 var noDeadline time.Time
@@ -25,8 +26,8 @@ func TestNeverPongs(t *testing.T) {
 	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) { <-done })
 	t.Cleanup(func() { close(done) })
 	h := start(t, url, quickPing)
-	h.awaitState(resources.StateConnected)
-	h.awaitError(resources.StateSilent, "ping.timeout")
+	h.awaitState(control.StateConnected)
+	h.awaitError(control.StateSilent, "ping.timeout")
 }
 
 // A server that answers pings but sends no messages stays connected beyond the ping interval and timeout.
@@ -42,7 +43,7 @@ func TestPongsKeepItOpen(t *testing.T) {
 			_ = readUntilClosed(conn)
 		})
 		h := startInMemory(t, dial, quickPing, nil)
-		h.awaitState(resources.StateConnected)
+		h.awaitState(control.StateConnected)
 		for range 12 { // more than a second in total
 			receive(t, pings, "no ping")
 		}
@@ -60,7 +61,7 @@ func TestLatePingIsNoSilence(t *testing.T) {
 			_ = readUntilClosed(conn)
 		})
 		h := startInMemory(t, dial, `, "ping": {"interval": "20s", "timeout": "10s"}`, nil)
-		h.awaitState(resources.StateConnected)
+		h.awaitState(control.StateConnected)
 		synctest.Wait()
 		began := time.Now()
 		for _, sock := range h.runner.sockets {
@@ -70,7 +71,7 @@ func TestLatePingIsNoSilence(t *testing.T) {
 		if len(h.conditions) > 0 {
 			t.Fatalf("reported %v before the ping had its timeout", <-h.conditions)
 		}
-		if h.awaitError(resources.StateSilent, "ping.timeout"); time.Since(began) != 75*time.Second {
+		if h.awaitError(control.StateSilent, "ping.timeout"); time.Since(began) != 75*time.Second {
 			t.Errorf("silent after %s, want 75 s", time.Since(began))
 		}
 	})
@@ -105,7 +106,7 @@ func TestIdleTimeout(t *testing.T) {
 	t.Parallel()
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
 	h := start(t, url, `, "ping": {"interval": "100ms", "timeout": "10s"}, "idle_timeout": "500ms"`)
-	h.awaitError(resources.StateSilent, "idle_timeout")
+	h.awaitError(control.StateSilent, "idle_timeout")
 }
 
 // Pongs do not reset idle_timeout, even if they are messages and all differ.
@@ -122,7 +123,7 @@ func TestIdleTimeoutWithMessagePongs(t *testing.T) {
 				}
 			})
 			h := start(t, url, `, "idle_timeout": "500ms", "ping": {"type": "message", "message": "ping", "pong": "`+is+`", "interval": "100ms", "timeout": "10s"}`)
-			h.awaitError(resources.StateSilent, "idle_timeout")
+			h.awaitError(control.StateSilent, "idle_timeout")
 			if n := h.count.messages(); n > 0 {
 				t.Errorf("%d pongs counted as received", n)
 			}
@@ -147,7 +148,7 @@ func TestStalledSinkIsNoSilence(t *testing.T) {
 		stdout, open := blockedStdout(&h)
 		defer open()
 		h = startInMemory(t, dial, `, "idle_timeout": "500ms", "buffer": {"max_messages": 2}`, stdout)
-		h.awaitState(resources.StateSinkBlocked)
+		h.awaitState(control.StateSinkBlocked)
 		time.Sleep(600 * time.Millisecond)
 		open()
 		for range 3 {
@@ -169,7 +170,7 @@ func TestMaxLifetime(t *testing.T) {
 	h := start(t, url, `, "max_lifetime": "150ms", "close_on_handover": 4000,
 		"reconnect": {"initial": "150ms", "multiplier": 10, "max": "1h", "jitter": "none"}`)
 	for range 4 { // with a backoff, the fourth would take 16 s
-		for c := (cluster.Condition{}); c.State != resources.StateConnected; {
+		for c := (cluster.Condition{}); c.State != control.StateConnected; {
 			if c = receive(t, h.conditions, "not renewed"); c.Err != nil {
 				t.Errorf("%s with %v", c.State, c.Err)
 			}
@@ -188,8 +189,8 @@ func TestSilentHandshake(t *testing.T) {
 	}
 	defer listener.Close()
 	h := start(t, "ws://"+listener.Addr().String(), `, "handshake_timeout": "100ms"`)
-	h.awaitError(resources.StateBackingOff, "handshake_timeout")
-	if n := h.count.of(h.count.connects, resources.ConnectFailed); n < 1 {
+	h.awaitError(control.StateBackingOff, "handshake_timeout")
+	if n := h.count.of(h.count.connects, metrics.ConnectFailed); n < 1 {
 		t.Error("the attempt was not counted")
 	}
 }

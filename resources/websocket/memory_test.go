@@ -10,7 +10,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/egress"
 )
 
 // This file has an in-memory network for tests that run in a testing/synctest bubble. A goroutine that waits for a real
@@ -100,7 +100,7 @@ func serveInMemory(t *testing.T, f func(*websocket.Conn, *http.Request)) dialFun
 		_ = server.Shutdown(context.Background()) // waits for all requests except upgraded ones
 		running.Wait()
 	})
-	return func(context.Context, resources.Network, string, string) (net.Conn, error) {
+	return func(context.Context, egress.Network, string, string) (net.Conn, error) {
 		client, accepted := newMemoryConns(t)
 		listener.conns <- accepted
 		return client, nil

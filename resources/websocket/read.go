@@ -12,11 +12,12 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	"github.com/drm-cluster/drm/internal/base/cloudevent"
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/feed/expr"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // received is one message from the server.
@@ -80,7 +81,7 @@ func (s *session) decodeMessage(f frames) (m received, err error) {
 	if m.text && s.spec.ValidateUTF8 && !utf8.Valid(m.data) {
 		m.endTurn()
 		cause := newFailure(pipeline.RetryMax, "received a text message that is not valid UTF-8; set validate_utf8 to false to accept it")
-		s.feed.CountLoss(resources.DropInvalidUTF8, 1, cause)
+		s.feed.CountLoss(metrics.DropInvalidUTF8, 1, cause)
 		s.sendClose(websocket.CloseInvalidFramePayloadData)
 		return received{}, cause
 	}
@@ -139,7 +140,7 @@ func (s *session) skipMessage(r io.Reader) error {
 	}
 	s.stepMu.Lock()
 	defer s.stepMu.Unlock()
-	s.feed.Drop(resources.DropTooBig,
+	s.feed.Drop(metrics.DropTooBig,
 		fmt.Errorf("a message of more than %d bytes was skipped; see max_message_size and max_decompressed_size", s.spec.messageLimit()), since)
 	return errSkipped
 }
@@ -219,9 +220,9 @@ func (s *session) parseMessage(m *received) {
 		s.extendDeadlines(time.Since(begun))
 	}
 	if s.established {
-		m.values.Data = expr.ParseData(m.data, s.spec.members)
+		m.values.Data = expr.ParseMembers(m.data, s.spec.members)
 	} else {
-		m.values.Data = expr.ParseData(m.data, nil)
+		m.values.Data = expr.ParseMembers(m.data, nil)
 	}
 }
 
@@ -233,14 +234,14 @@ func (s *session) makeItems(to []pipeline.Item, m *received) pipeline.Batch {
 	defer m.endTurn()
 	whole, values := pipeline.Item{Type: "drm.websocket.message", Data: m.data, Since: s.transport.watermark.FindGapStart()}, m.values
 	if !m.text {
-		whole.ContentType = resources.ContentBytes
+		whole.ContentType = cloudevent.ContentBytes
 	}
 	switch {
 	case m.isPong, m.expectedBy != nil && s.spec.Items.Empty():
 		return pipeline.Batch{}
 	case m.expectedBy != nil:
 		found, _ := s.spec.Items.Eval(values) // items is written for data, and may well fail on a greeting
-		list, _ := resources.List(found)
+		list, _ := expr.List(found)
 		return s.spec.ApplyToItems(s.feed, to, whole, values.Data, values, m.expectedBy.removeGreeting(list, values))
 	}
 	return s.spec.Apply(s.feed, to, whole, values.Data, values)

@@ -19,10 +19,12 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/wait"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Text, JSON, binary and fragmented messages arrive in order, in envelopes with epoch, sequence number and node.
@@ -80,11 +82,11 @@ func TestTooBig(t *testing.T) {
 		closed <- readUntilClosed(conn)
 	})
 	h := start(t, url, `, "max_message_size": "1KiB"`)
-	h.awaitError(resources.StateBackingOff, "more than 1024 bytes")
+	h.awaitError(control.StateBackingOff, "more than 1024 bytes")
 	if err := receive(t, closed, "not closed"); !websocket.IsCloseError(err, websocket.CloseMessageTooBig) {
 		t.Errorf("closed with %v, want 1009", err)
 	}
-	if n := h.count.of(h.count.dropped, resources.DropTooBig); n != 1 {
+	if n := h.count.of(h.count.dropped, metrics.DropTooBig); n != 1 {
 		t.Errorf("%d counted as too big", n)
 	}
 }
@@ -130,7 +132,7 @@ func TestSkippedMessagesLeaveNothingBehind(t *testing.T) {
 		return len(sent) > 0
 	})
 	runtime.ReadMemStats(&after)
-	if got := h.count.of(h.count.dropped, resources.DropTooBig); got != count || after.StackInuse > before.StackInuse+8<<20 {
+	if got := h.count.of(h.count.dropped, metrics.DropTooBig); got != count || after.StackInuse > before.StackInuse+8<<20 {
 		t.Errorf("want %d skipped messages and small stacks, got %d and %d MiB", count, got, after.StackInuse>>20)
 	}
 }
@@ -158,7 +160,7 @@ func TestLargeMessageWaitsUnparsed(t *testing.T) {
 	before := measureHeap()
 	h = startWith(t, url, `, "items": "data.rows", "buffer": {"max_messages": 10},
 		"reply": {"when": "len(data.rows) > 1", "send": "${last(data.rows)}", "after": "read"}`, stdout, nil)
-	h.awaitState(resources.StateSinkBlocked)
+	h.awaitState(control.StateSinkBlocked)
 	if kept, most := measureHeap()-before, 3<<20; kept > most { // the test's own channels take 2 MiB
 		t.Errorf("want at most %d bytes kept for a message of %d, got %d", most, len(message), kept)
 	}
@@ -188,7 +190,7 @@ func TestCompressedBomb(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	h := start(t, url, `, "compression": true, "max_decompressed_size": "2MiB"`)
-	h.awaitError(resources.StateBackingOff, "max_decompressed_size")
+	h.awaitError(control.StateBackingOff, "max_decompressed_size")
 	runtime.ReadMemStats(&after)
 	if grown := (after.TotalAlloc - before.TotalAlloc) >> 20; grown > 50 {
 		t.Errorf("%d MiB allocated for a limit of 2 MiB", grown)
@@ -218,7 +220,7 @@ func TestInvalidUTF8(t *testing.T) {
 		closed <- readUntilClosed(conn)
 	})
 	h := start(t, url, "")
-	h.awaitError(resources.StateBackingOff, "UTF-8")
+	h.awaitError(control.StateBackingOff, "UTF-8")
 	if err := receive(t, closed, "not closed"); !websocket.IsCloseError(err, websocket.CloseInvalidFramePayloadData) {
 		t.Errorf("closed with %v, want 1007", err)
 	}
@@ -246,7 +248,7 @@ func TestProtocolViolations(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { _, _ = conn.NetConn().Write(frame) })
 			h := start(t, url, `, "reconnect": {"initial": "1m"}`)
-			if c := h.awaitState(resources.StateBackingOff); c.Err == nil {
+			if c := h.awaitState(control.StateBackingOff); c.Err == nil {
 				t.Error("no error is reported")
 			}
 		})
@@ -267,11 +269,11 @@ func TestFilterTransformID(t *testing.T) {
 			t.Errorf("the sink got %s, want %s", got, want)
 		}
 	}
-	if n := h.count.of(h.count.dropped, resources.DropExpression); n != 1 {
+	if n := h.count.of(h.count.dropped, metrics.DropExpression); n != 1 {
 		t.Errorf("%d counted as dropped, want the one that is no object", n)
 	}
-	h.awaitState(resources.StateConnected)
-	h.awaitError(resources.StateConnected, "lost a message: evaluate filter")
+	h.awaitState(control.StateConnected)
+	h.awaitError(control.StateConnected, "lost a message: evaluate filter")
 }
 
 // If the receiver responds 400 to every message, none is dropped, and the resource reports that.
@@ -282,8 +284,8 @@ func TestSinkRefusalIsReported(t *testing.T) {
 		writeTexts(conn, `{"n":1}`)
 		_ = readUntilClosed(conn)
 	}), `, "sink": {"type": "http", "url": "`+to+`"}`)
-	h.awaitState(resources.StateConnected)
-	h.awaitError(resources.StateSinkBlocked, "the sink rejects every message: call "+to+": the receiver responded 400 Bad Request")
+	h.awaitState(control.StateConnected)
+	h.awaitError(control.StateSinkBlocked, "the sink rejects every message: call "+to+": the receiver responded 400 Bad Request")
 }
 
 // A message of 100,000 fragments with 125-byte pings between them arrives as one message, and each ping is answered
@@ -358,7 +360,7 @@ func TestThousandsOfConnections(t *testing.T) {
 	const many = 2000 // also tested with ten thousand
 	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) {})
 	sinks := sink.NewSet(sink.Options{Stdout: io.Discard})
-	runner := New(Options{Sinks: sinks, Guard: &resources.Guard{AllowLoopback: true}})
+	runner := New(Options{Sinks: sinks, Guard: &egress.Guard{AllowLoopback: true}})
 	h, err := runner.newSocket(t.Context(), cluster.Claim{
 		Key:    cluster.Key{Kind: Kind, ID: "feed"},
 		Spec:   json.RawMessage(`{"url": "` + url + `", "emit_gaps": false}`),

@@ -8,8 +8,8 @@ import (
 
 	"github.com/gorilla/websocket"
 
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // Values of reply.after.
@@ -30,7 +30,7 @@ type replyRule struct {
 func (r *replyRule) UnmarshalJSON(b []byte) error {
 	type fields replyRule
 	r.After = afterAuto
-	return resources.Decode(b, (*fields)(r))
+	return specs.Decode(b, (*fields)(r))
 }
 
 // replyRules is the "reply" field of a spec.
@@ -39,7 +39,7 @@ type replyRules []replyRule
 // UnmarshalJSON decodes one rule or a list of rules.
 func (r *replyRules) UnmarshalJSON(b []byte) error {
 	if b[0] == '[' {
-		return resources.Decode(b, (*[]replyRule)(r))
+		return specs.Decode(b, (*[]replyRule)(r))
 	}
 	*r = make(replyRules, 1)
 	return (*r)[0].UnmarshalJSON(b)
@@ -53,7 +53,7 @@ func (s *spec) compileReplies() error {
 		if len(s.Reply) > 1 {
 			field = fmt.Sprintf("reply[%d]", i)
 		}
-		errs = append(errs, resources.WrongIf(r.When.Empty() || len(r.Send) == 0, field, "needs both when and send"),
+		errs = append(errs, specs.WrongIf(r.When.Empty() || len(r.Send) == 0, field, "needs both when and send"),
 			s.checkTemplate(field+".send", r.Send))
 		if r.After == afterAuto && s.isHeartbeat(r.Send) {
 			r.After = afterRead

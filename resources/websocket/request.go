@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // maxResponseSize limits the body of a response to url_from, subscribe_http or keepalive_http.
@@ -22,15 +22,15 @@ const maxResponseSize = 64 << 10
 
 // httpClients holds the clients for the HTTP requests that a spec makes around each connection.
 type httpClients struct {
-	auth      *post.Poster   // provides the handshake's credentials; nil without auth
-	url       *post.Poster   // nil without url_from
-	subscribe []*post.Poster // one for each entry of subscribe_http
+	auth      *httpclient.Poster   // provides the handshake's credentials; nil without auth
+	url       *httpclient.Poster   // nil without url_from
+	subscribe []*httpclient.Poster // one for each entry of subscribe_http
 
-	keepalive *post.Poster // nil if keepalive_http is absent or shares the poster of url_from
+	keepalive *httpclient.Poster // nil if keepalive_http is absent or shares the poster of url_from
 
-	mu        sync.Mutex                     // guards used and tokensEnd, which pings write too
-	used      map[*post.Poster]tokens.Access // the token of each poster that a connection has last relied on
-	tokensEnd time.Time                      // see takeTokensEnd
+	mu        sync.Mutex                           // guards used and tokensEnd, which pings write too
+	used      map[*httpclient.Poster]tokens.Access // the token of each poster that a connection has last relied on
+	tokensEnd time.Time                            // see takeTokensEnd
 
 	urlResponse any    // the last response to url_from, for templates
 	cookies     string // the cookies of that response, for the handshake
@@ -49,19 +49,19 @@ func (r *Runner) newHTTPClients(s *spec, url string, cache *tokens.Cache) *httpC
 	if s.URLFrom == nil && !hasAuth(&s.Auth) && len(s.Requests) == 0 && s.Keepalive == nil {
 		return nil
 	}
-	c := &httpClients{used: map[*post.Poster]tokens.Access{}}
+	c := &httpClients{used: map[*httpclient.Poster]tokens.Access{}}
 	if hasAuth(&s.Auth) {
-		self := post.Endpoint{URL: url, Headers: s.Headers.ListFixed(), Auth: s.Auth, TLS: s.TLS}
-		c.auth = r.clients.Open(&post.Target{Endpoint: self}, s.Network, 0).UseTokens(cache)
+		self := httpclient.Endpoint{URL: url, Headers: s.Headers.ListFixed(), Auth: s.Auth, TLS: s.TLS}
+		c.auth = r.clients.Open(&httpclient.Target{Endpoint: self}, s.Network, 0).UseTokens(cache)
 	}
 	if s.URLFrom != nil {
-		c.url = r.clients.Open(&post.Target{Endpoint: s.URLFrom.Endpoint}, s.Network, 0).UseTokens(cache)
+		c.url = r.clients.Open(&httpclient.Target{Endpoint: s.URLFrom.Endpoint}, s.Network, 0).UseTokens(cache)
 	}
 	for i := range s.Requests {
-		c.subscribe = append(c.subscribe, r.clients.Open(&post.Target{Endpoint: s.Requests[i].Endpoint}, s.Network, 0).UseTokens(cache))
+		c.subscribe = append(c.subscribe, r.clients.Open(&httpclient.Target{Endpoint: s.Requests[i].Endpoint}, s.Network, 0).UseTokens(cache))
 	}
 	if k := s.Keepalive; k != nil && s.findCredentials(&k.httpCall) == &k.httpCall {
-		c.keepalive = r.clients.Open(&post.Target{Endpoint: k.Endpoint}, s.Network, 0).UseTokens(cache)
+		c.keepalive = r.clients.Open(&httpclient.Target{Endpoint: k.Endpoint}, s.Network, 0).UseTokens(cache)
 	}
 	return c
 }
@@ -76,7 +76,7 @@ type httpResult struct {
 
 // callWhileConnecting is callHTTP for a request that is part of connecting. It records the request's token for
 // discardTokens.
-func (sock *socket) callWhileConnecting(field string, c *httpCall, poster *post.Poster, values exprEnv) (httpResult, *failure) {
+func (sock *socket) callWhileConnecting(field string, c *httpCall, poster *httpclient.Poster, values exprEnv) (httpResult, *failure) {
 	result, cause := sock.callHTTP(sock.connector.Bind(sock.ctx), field, c, poster, sock.newFiller(values, sock.httpClients.urlResponse))
 	if cause == nil {
 		sock.httpClients.recordToken(poster, result.token)
@@ -86,11 +86,11 @@ func (sock *socket) callWhileConnecting(field string, c *httpCall, poster *post.
 
 // callHTTP makes the request that the given spec field describes, and returns its response. A status outside 2xx is a
 // failure.
-func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster *post.Poster, f filler) (httpResult, *failure) {
+func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster *httpclient.Poster, f filler) (httpResult, *failure) {
 	action, timeout := "request "+field, limit.WithTimeout(ctx, time.Duration(c.Timeout), c.timeoutError(field))
 	defer timeout.Cancel()
 	var used tokens.Access
-	resp, err := poster.Fetch(timeout, post.Request{Method: c.Method, URL: c.URL, Fill: func(r *post.Request, token tokens.Access) error {
+	resp, err := poster.Fetch(timeout, httpclient.Request{Method: c.Method, URL: c.URL, Fill: func(r *httpclient.Request, token tokens.Access) error {
 		used, f.Values.Token, f.Values.Time = token, token.Value, time.Now()
 		return sock.fillRequest(r, c, f)
 	}})
@@ -102,7 +102,7 @@ func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, pos
 		Status: resp.Status, Header: resp.Header, HasLogin: sock.spec.findCredentials(c).Auth.NeedsToken(), Rules: sock.spec.relinks,
 	}
 	if resp.Status < 200 || resp.Status > 299 {
-		refusal.Body = resources.ReadRefusal(resp.Body)
+		refusal.Body = httpx.ReadRefusal(resp.Body)
 		return httpResult{}, statusFailure(action, refusal)
 	}
 	raw, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize+1))
@@ -124,7 +124,7 @@ func (c *httpCall) timeoutError(field string) error {
 }
 
 // fillRequest sets the URL, the headers and the body of r from the templates of c.
-func (sock *socket) fillRequest(r *post.Request, c *httpCall, f filler) error {
+func (sock *socket) fillRequest(r *httpclient.Request, c *httpCall, f filler) error {
 	f.Secrets = c.Secrets
 	to, err := f.FillURL(c.URL, c.urlTemplate)
 	if err != nil {

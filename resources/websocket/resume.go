@@ -13,12 +13,12 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/expr"
-	"github.com/drm-cluster/drm/internal/feed/httpx"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/internal/feed/placeholder"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 const (
@@ -105,7 +105,7 @@ func (sock *socket) loadSession() error {
 		case err != nil:
 			return err
 		case disowned:
-			sock.gap = &resources.Gap{Reason: pipeline.OtherAccount}
+			sock.gap = &sink.Gap{Reason: pipeline.OtherAccount}
 		case found.Origin == rs.fingerprint:
 			rs.restore(found)
 		}
@@ -116,7 +116,7 @@ func (sock *socket) loadSession() error {
 
 // restore continues the session of a stored record.
 func (rs *resumeState) restore(found resumeRecord) {
-	v, err := resources.ParseJSON(found.Values)
+	v, err := expr.ParseJSON(found.Values)
 	if values, ok := v.(map[string]any); ok && err == nil {
 		rs.latest = snapshot{values: values, at: found.At, caughtUpAt: cmp.Or(found.CaughtUp, found.At), trustedOrigin: found.Site}
 		rs.toStore, rs.trustedOrigin = rs.latest, found.Site
@@ -263,7 +263,7 @@ func (rs *resumeState) isInvalidatedBy(resp *http.Response, body []byte) bool {
 	if len(rs.values()) == 0 || rs.spec.InvalidWhen.Empty() {
 		return false
 	}
-	refusal := refusalEnv{Status: resp.StatusCode, Headers: httpx.FlattenHeader(resp.Header), Data: resources.ParseData(body)}
+	refusal := refusalEnv{Status: resp.StatusCode, Headers: httpx.FlattenHeader(resp.Header), Data: expr.ParseData(body)}
 	invalid, err := rs.spec.InvalidWhen.Eval(refusal)
 	if err != nil {
 		rs.log("resume.invalid_when fails and counts as false", err)

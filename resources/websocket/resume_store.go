@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // resumeRecord is a snapshot as it is stored in etcd.
@@ -42,8 +43,8 @@ func (r *resumeSpec) fingerprint(spec []byte) string {
 	sum := sha256.New()
 	fmt.Fprintln(sum, r.Capture)
 	for _, name := range originFields {
-		v, _ := resources.ParseJSON(fields[name]) // normalize the formatting
-		text, _ := resources.EncodeJSON(v)
+		v, _ := expr.ParseJSON(fields[name]) // normalize the formatting
+		text, _ := scan.EncodeJSON(v)
 		fmt.Fprintln(sum, string(text))
 	}
 	return hex.EncodeToString(sum.Sum(nil)[:8])
@@ -94,7 +95,7 @@ func (rs *resumeState) store(c snapshot) error {
 	if c.values == nil {
 		return rs.runState.Write(rs.ctx, state.Change{Name: resumeRecordName, Delete: true})
 	}
-	values, err := resources.EncodeJSON(c.values)
+	values, err := scan.EncodeJSON(c.values)
 	if err != nil {
 		return err
 	}
@@ -104,7 +105,7 @@ func (rs *resumeState) store(c snapshot) error {
 	rs.mu.Lock()
 	traits := maps.Clone(rs.traits)
 	rs.mu.Unlock()
-	raw, err := resources.EncodeJSON(resumeRecord{
+	raw, err := scan.EncodeJSON(resumeRecord{
 		At: c.at.UTC(), CaughtUp: c.caughtUpAt.UTC(), Origin: rs.fingerprint, Site: c.trustedOrigin, Values: values, Traits: traits,
 		Discarded: c.discarded, Account: rs.account,
 	})

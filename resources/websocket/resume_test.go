@@ -17,13 +17,13 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // stateFixture is an etcd with a state book and the claim of one resource.
@@ -443,7 +443,7 @@ func TestQuietSessionMovesWhileBackingOff(t *testing.T) {
 				})
 				fields := strings.Replace(resumeFields[:len(resumeFields)-1], `"100ms"`, `"1m", "jitter": "none"`, 1) + `, "max_age": "1s"}`
 				first := launch(t, setup{url: memoryURL, dial: dial, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
-				trouble := first.awaitState(resources.StateBackingOff)
+				trouble := first.awaitState(control.StateBackingOff)
 				first.stop(cluster.ErrMoving)
 				_ = first.awaitExit()
 				next := s.claim("n2", cluster.ChangeHandOff, lastRun())
@@ -529,8 +529,8 @@ func TestConnectsWhileTheSinkIsFull(t *testing.T) {
 	stdout, open := blockedStdout(&h)
 	defer open()
 	h = startWith(t, url, `, "reconnect": {"initial": "100ms"}, "buffer": {"max_messages": 1}`, stdout, nil)
-	h.awaitState(resources.StateBackingOff)
-	h.awaitState(resources.StateSinkBlocked)
+	h.awaitState(control.StateBackingOff)
+	h.awaitState(control.StateSinkBlocked)
 }
 
 // Values used only by pings resume nothing, so the gap between two connections is reported. Subscriptions that use a
@@ -678,9 +678,9 @@ func TestTokenRenewal(t *testing.T) {
 			})
 			auth := `"auth": {"type": "oauth2_client_credentials", "token_url": "` + api + `/token", "client_id": "drm", "client_secret": "hush"}`
 			h := start(t, "", `{`+strings.NewReplacer("WS", url, "API", api, "AUTH", auth).Replace(test.fields)+quickReconnect+`}`)
-			h.awaitState(resources.StateBackingOff)
-			h.awaitState(resources.StateBackingOff)
-			h.awaitState(resources.StateConnected)
+			h.awaitState(control.StateBackingOff)
+			h.awaitState(control.StateBackingOff)
+			h.awaitState(control.StateConnected)
 			if got := issued.Load(); got != test.want {
 				t.Errorf("%d token requests, want %d", got, test.want)
 			}
@@ -708,7 +708,7 @@ func TestKeepaliveFailures(t *testing.T) {
 	})
 	h := start(t, url, quickReconnect+`, "handshake": [{"expect": "true"}],
 		"keepalive_http": {"url": "`+api+`?s=${data.session}", "interval": "100ms", "timeout": "5m"}`)
-	const up, down = resources.StateConnected, resources.StateBackingOff
+	const up, down = control.StateConnected, control.StateBackingOff
 	for _, connection := range [][]struct {
 		status int
 		state  string

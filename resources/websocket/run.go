@@ -15,8 +15,11 @@ import (
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Run implements cluster.Runner. It keeps the WebSocket connected until ctx ends. It returns a permanent error if the
@@ -27,7 +30,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 		return err
 	}
 	var sock *socket
-	resources.Apart(func() { sock, err = r.newSocket(ctx, c) })
+	footprint.Apart(func() { sock, err = r.newSocket(ctx, c) })
 	if err != nil {
 		return cluster.Permanent(err)
 	}
@@ -58,8 +61,8 @@ type socket struct {
 
 	gapIsCertain bool // no resume can close gap any more
 
-	stepMu sync.Mutex     // see session.step
-	gap    *resources.Gap // the open gap, not yet reported to the sink, or nil
+	stepMu sync.Mutex // see session.step
+	gap    *sink.Gap  // the open gap, not yet reported to the sink, or nil
 
 	live       atomic.Pointer[session] // the established session, used by Send
 	oldSession *session                // stays open until its replacement is connected; usually nil
@@ -86,7 +89,7 @@ func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, err
 		return nil, err
 	}
 	sock := &socket{Runner: r, ctx: ctx, held: c.Held, url: url, spec: spec, key: c.Key, epoch: c.Epoch}
-	if spec.SendRate != (resources.Rate{}) {
+	if spec.SendRate != (specs.Rate{}) {
 		sock.limiter = &sendLimiter{Limiter: rate.NewLimiter(rate.Limit(spec.SendRate.PerSecond()), 1)}
 	}
 	sock.acks = spec.newAcks(sock.limiter)
@@ -110,7 +113,7 @@ func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, err
 
 // LogValue implements slog.LogValuer, so that the URL is redacted only for lines that are written.
 func (sock *socket) LogValue() slog.Value {
-	return slog.StringValue(resources.RedactURL(sock.baseURL()))
+	return slog.StringValue(httpx.RedactURL(sock.baseURL()))
 }
 
 // runConnection makes one connection attempt, and reads the connection until it ends. Connecting needs a much larger
@@ -118,7 +121,7 @@ func (sock *socket) LogValue() slog.Value {
 func (sock *socket) runConnection() *pipeline.Failure {
 	var s *session
 	var cause *failure
-	resources.Apart(func() {
+	footprint.Apart(func() {
 		if s, cause = sock.openSession(); cause != nil {
 			sock.closeOldConn(cause)
 		} else if err := cmp.Or(s.runDueTasks(), sock.finishReplacement(s)); err != nil {
@@ -130,7 +133,7 @@ func (sock *socket) runConnection() *pipeline.Failure {
 		limit.FindProcessor(sock.ctx).Continue(sock.ctx)
 		cause = s.finish(err)
 	}
-	if resources.Cause(sock.ctx) != nil {
+	if fence.Cause(sock.ctx) != nil {
 		return &cause.Failure
 	}
 	if cause.Retry == pipeline.RetryNever {
@@ -176,13 +179,13 @@ func (sock *socket) openSession() (*session, *failure) {
 
 // describeAttempt returns the limits of the next attempt to connect.
 func (sock *socket) describeAttempt() pipeline.Attempt {
-	a := pipeline.Attempt{Server: resources.HostOf(sock.baseURL()), Limit: sock.spec.ConnectLimit}
+	a := pipeline.Attempt{Server: httpx.HostOf(sock.baseURL()), Limit: sock.spec.ConnectLimit}
 	a.Timeout = time.Duration(sock.spec.HandshakeTimeout)
 	for _, step := range sock.spec.Handshake {
 		a.Timeout = max(a.Timeout, time.Duration(step.Timeout))
 	}
 	if sock.resume.willResume(sock.spec) && sock.spec.Resume.Unlimited {
-		a.Limit.Rate = resources.Rate{}
+		a.Limit.Rate = specs.Rate{}
 	}
 	if sock.httpClients != nil && !sock.resume.hasOwnURL() { // resume.url may need no credentials
 		a.Prepare = sock.logIn

@@ -19,10 +19,12 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/clocked"
 	"github.com/drm-cluster/drm/internal/testing/wait"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 func cancelledContext(t *testing.T) (context.Context, context.CancelFunc) {
@@ -48,7 +50,7 @@ func TestCausesOfEnd(t *testing.T) {
 				closed := make(chan error, 1)
 				dial := serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) { closed <- readUntilClosed(conn) })
 				h := startInMemory(t, dial, `, "close_on_handover": 4000`, nil)
-				h.awaitState(resources.StateConnected)
+				h.awaitState(control.StateConnected)
 				err := h.stopPromptly(test.cause)
 				if !errors.Is(err, test.cause) {
 					t.Errorf("Run returned %v, want %v", err, test.cause)
@@ -69,7 +71,7 @@ func TestEndWhileNotConnected(t *testing.T) {
 	t.Run("handshake", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			client, server := newMemoryConns(t)
-			dial := func(context.Context, resources.Network, string, string) (net.Conn, error) { return client, nil }
+			dial := func(context.Context, egress.Network, string, string) (net.Conn, error) { return client, nil }
 			h := startInMemory(t, dial, "", nil)
 			if _, err := server.Read(make([]byte, 1)); err != nil { // the client now waits for the response
 				t.Fatal(err)
@@ -79,11 +81,11 @@ func TestEndWhileNotConnected(t *testing.T) {
 	})
 	t.Run("backoff", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			dial := func(context.Context, resources.Network, string, string) (net.Conn, error) {
+			dial := func(context.Context, egress.Network, string, string) (net.Conn, error) {
 				return nil, errors.New("connection refused")
 			}
 			h := startInMemory(t, dial, `, "reconnect": {"initial": "1m", "jitter": "none"}`, nil)
-			h.awaitState(resources.StateBackingOff)
+			h.awaitState(control.StateBackingOff)
 			synctest.Wait()
 			_ = h.stopPromptly(cluster.ErrMoving)
 		})
@@ -151,7 +153,7 @@ func TestNothingIsSentOnceFenced(t *testing.T) {
 		trust.Context = own
 		return trust
 	})
-	h.awaitState(resources.StateConnected)
+	h.awaitState(control.StateConnected)
 	trust.Over.Store(true)
 	before := bytes.Load()
 	close(wake)
@@ -164,7 +166,7 @@ func TestNothingIsSentOnceFenced(t *testing.T) {
 	if len(h.lines) != 0 {
 		t.Errorf("the sink got %v", <-h.lines)
 	}
-	if n := h.count.of(h.count.dropped, resources.DropStopped); n != 1 {
+	if n := h.count.of(h.count.dropped, metrics.DropStopped); n != 1 {
 		t.Errorf("%d counted as dropped, want the one that came late", n)
 	}
 }
@@ -178,8 +180,8 @@ func TestPanicEndsTheConnection(t *testing.T) {
 		_ = readUntilClosed(conn)
 	})
 	runner := New(Options{
-		Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Guard: &resources.Guard{AllowLoopback: true},
-		Meter: resources.Meter{Received: func(string) { panic("flaky") }},
+		Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Guard: &egress.Guard{AllowLoopback: true},
+		Meter: metrics.Meter{Received: func(string) { panic("flaky") }},
 	})
 	panicked := make(chan any, 1)
 	go func() {
@@ -243,14 +245,14 @@ func TestMoveReportsEveryLoss(t *testing.T) {
 func TestMoveWhileNotConnected(t *testing.T) {
 	listening := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { writeTexts(conn, "a") })
 	lost := start(t, listening, `, "reconnect": {"initial": "1m", "jitter": "none"}`)
-	lost.awaitState(resources.StateBackingOff)
+	lost.awaitState(control.StateBackingOff)
 	since := time.Now()
 	lost.stop(cluster.ErrMoving)
 	if until := lost.completeUntil(); until.IsZero() || until.After(since) {
 		t.Errorf("complete until %s, though the connection was lost by %s", until, since)
 	}
 	never := start(t, "ws://127.0.0.1:1", "")
-	never.awaitState(resources.StateBackingOff)
+	never.awaitState(control.StateBackingOff)
 	never.stop(cluster.ErrMoving)
 	if until := never.completeUntil(); !until.IsZero() {
 		t.Errorf("complete until %s, though there never was a connection", until)
@@ -283,7 +285,7 @@ func TestLog(t *testing.T) {
 		}
 	})
 	log, lines := newTestLogger(t)
-	runner := New(Options{Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Guard: &resources.Guard{AllowLoopback: true}, Log: log})
+	runner := New(Options{Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Guard: &egress.Guard{AllowLoopback: true}, Log: log})
 	ctx, stop := context.WithCancelCause(t.Context())
 	done := make(chan struct{})
 	go func() {

@@ -19,10 +19,13 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/internal/feed/sample"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sample"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 func init() { sample.Register(Kind, runSample) }
@@ -47,7 +50,7 @@ func runSample(ctx context.Context, run *sample.Run) error {
 		if from := sock.spec.URLFrom; from != nil && len(run.Samples) == 0 {
 			run.Warn(errors.New("the response to url_from is made up; to try a real one, save it with curl -i and add it as another sample"))
 			run.Unknown = append(run.Unknown, "url_from")
-			run.Fail(from.Extract.UnmarshalText(fmt.Appendf(nil, "'wss://%s/made-up'", resources.HostOf(from.URL))))
+			run.Fail(from.Extract.UnmarshalText(fmt.Appendf(nil, "'wss://%s/made-up'", httpx.HostOf(from.URL))))
 		}
 		left := len(server.messages)
 		switch cause := sock.runConnection(); {
@@ -67,8 +70,8 @@ func (sock *socket) prepareSample(run *sample.Run) {
 	run.Observe(s)
 	run.Observe(map[string]any{"url": sock.urlTemplate})
 	s.members = nil // a failing expression is shown with the whole message
-	s.Ping.Type, s.Keepalive, s.MaxLifetime, s.ConnectLimit.Rate = pingNone, nil, 0, resources.Rate{}
-	s.Reconnect.Initial, s.Reconnect.Max, s.Reconnect.Jitter = cluster.Duration(time.Hour), cluster.Duration(time.Hour), resources.JitterNone
+	s.Ping.Type, s.Keepalive, s.MaxLifetime, s.ConnectLimit.Rate = pingNone, nil, 0, specs.Rate{}
+	s.Reconnect.Initial, s.Reconnect.Max, s.Reconnect.Jitter = cluster.Duration(time.Hour), cluster.Duration(time.Hour), pacing.JitterNone
 	if sock.limiter != nil {
 		sock.limiter.SetLimit(rate.Inf)
 	}
@@ -90,7 +93,7 @@ type sampleServer struct {
 }
 
 // dial is a dialFunc.
-func (c *sampleServer) dial(context.Context, resources.Network, string, string) (net.Conn, error) {
+func (c *sampleServer) dial(context.Context, egress.Network, string, string) (net.Conn, error) {
 	c.Conn, _ = net.Pipe()
 	c.open, c.scheme = false, "ws"
 	c.written.Reset()

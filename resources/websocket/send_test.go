@@ -18,7 +18,8 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/egress"
 )
 
 // Send writes text or binary messages on the current connection under the run's epoch, alongside pings and
@@ -42,7 +43,7 @@ func TestSend(t *testing.T) {
 		}
 	})
 	h := start(t, url, `, "reconnect": {"initial": "1h", "max": "1h"}, "ping": {"type": "message", "message": "ping", "interval": "100ms", "timeout": "20s"}`)
-	h.awaitState(resources.StateConnected)
+	h.awaitState(control.StateConnected)
 	send := func(binary bool) (int64, error) { return h.runner.Send(t.Context(), "feed", []byte("x"), binary) }
 	for _, binary := range []bool{false, true} {
 		epoch, err := send(binary)
@@ -68,7 +69,7 @@ func TestSend(t *testing.T) {
 		receive(t, received, "a message was lost")
 	}
 	close(hangUp)
-	h.awaitState(resources.StateBackingOff)
+	h.awaitState(control.StateBackingOff)
 	if _, err := send(false); !errors.Is(err, ErrNotConnected) {
 		t.Errorf("without a connection: %v", err)
 	}
@@ -87,7 +88,7 @@ func TestSendWithinItsRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dial := serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
 		h := startInMemory(t, dial, `, "send_rate": "1/h"`, nil)
-		h.awaitState(resources.StateConnected)
+		h.awaitState(control.StateConnected)
 		if _, err := h.runner.Send(t.Context(), "feed", []byte("x"), false); err != nil {
 			t.Error(err)
 		}
@@ -143,7 +144,7 @@ func TestAnswersPileUp(t *testing.T) {
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, `, "send_rate": "1/h", "reply": {"when": "data == 'x'", "send": "y"}, "buffer": {"max_messages": 10000}`)
-	h.awaitError(resources.StateBackingOff, "raise send_rate")
+	h.awaitError(control.StateBackingOff, "raise send_rate")
 }
 
 // A fatal close code is recognized even while subscriptions are still being sent.
@@ -192,7 +193,7 @@ func TestFatalCodeLongAfterAFailedWrite(t *testing.T) {
 			}
 			_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(4004, "bad token"), noDeadline)
 		})
-		h := startInMemory(t, func(ctx context.Context, n resources.Network, network, addr string) (net.Conn, error) {
+		h := startInMemory(t, func(ctx context.Context, n egress.Network, network, addr string) (net.Conn, error) {
 			conn, err := dial(ctx, n, network, addr)
 			return &writeOnceConn{Conn: conn}, err
 		}, `, "send_rate": "10/m", "handshake": [{"send": "a"}, {"send": "b"}], "close_codes": {"fatal": [4004]}`, nil)
@@ -228,7 +229,7 @@ func TestPongBehindALargeMessage(t *testing.T) {
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, `, "write_timeout": "2m"`)
-	h.awaitState(resources.StateConnected)
+	h.awaitState(control.StateConnected)
 	if _, err := h.runner.Send(t.Context(), "feed", make([]byte, size), true); err != nil {
 		t.Error(err)
 	}
@@ -245,11 +246,11 @@ func TestWriteTimeout(t *testing.T) {
 	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) { <-done })
 	t.Cleanup(func() { close(done) })
 	h := start(t, url, `, "write_timeout": "100ms"`)
-	h.awaitState(resources.StateConnected)
+	h.awaitState(control.StateConnected)
 	if _, err := h.runner.Send(t.Context(), "feed", make([]byte, 12<<20), true); err == nil {
 		t.Error("it was sent")
 	}
-	h.awaitError(resources.StateBackingOff, "write_timeout")
+	h.awaitError(control.StateBackingOff, "write_timeout")
 }
 
 // ackTest runs a resource between a server and an HTTP sink, both of which the test drives.
@@ -390,7 +391,7 @@ func TestNoAckForMessagesDroppedByAMove(t *testing.T) {
 	t.Cleanup(timeouts.Unstretch(timeouts.SinkFlush))
 	a := startAckTest(t, ackAndPong+`, "close_on_handover": 4000, "buffer": {"max_messages": 1}`)
 	writeTexts(a.conn, `{"id":1}`, `{"id":2}`)
-	a.awaitState(resources.StateSinkBlocked)
+	a.awaitState(control.StateSinkBlocked)
 	a.stop(cluster.ErrMoving)
 	a.expectReplies("websocket: close 4000")
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // session is one open connection. The run's goroutine reads messages, replies, and applies control rules. Timers send
@@ -82,7 +82,7 @@ func (s *session) startAlarms() {
 // The condition has no Attempts and no NextTry, which are for attempts to connect: the cluster would move a feed that
 // delivers, and the next holder would wait for NextTry before it connects.
 func (s *session) showConnected(problem error) {
-	s.feed.Show(cluster.Condition{State: resources.StateConnected, Err: problem})
+	s.feed.Show(cluster.Condition{State: control.StateConnected, Err: problem})
 }
 
 // close closes the connection, stops its alarms and releases its connect_limit share.

@@ -17,9 +17,9 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/internal/testing/wait"
-	"github.com/drm-cluster/drm/resources"
 )
 
 // readJSON returns the next message as parsed JSON.
@@ -68,12 +68,12 @@ func TestHandshakeSteps(t *testing.T) {
 		t.Errorf("authenticated with %v", got)
 	}
 	for len(h.conditions) > 0 {
-		if c := <-h.conditions; c.State != resources.StateConnecting {
+		if c := <-h.conditions; c.State != control.StateConnecting {
 			t.Errorf("%s during the handshake", c.State)
 		}
 	}
 	close(proceed)
-	h.awaitState(resources.StateConnected)
+	h.awaitState(control.StateConnected)
 	if got := receive(t, results, "no subscription"); got != "subscribe" {
 		t.Errorf("subscribed with %v", got)
 	}
@@ -103,13 +103,13 @@ func TestHandshakeThatFails(t *testing.T) {
 			})
 			h := start(t, url, handshakeFields)
 			for i := range 3 {
-				c := h.awaitState(resources.StateBackingOff)
+				c := h.awaitState(control.StateBackingOff)
 				if c.Attempts != i+1 || c.Err == nil {
 					t.Errorf("attempt %d counts as %d, with error %v", i+1, c.Attempts, c.Err)
 				}
 			}
 			wait.Until(t, test.trouble, func() bool { // on a busy machine, an answered step may time out too
-				return strings.Contains(h.awaitState(resources.StateBackingOff).Err.Error(), test.trouble)
+				return strings.Contains(h.awaitState(control.StateBackingOff).Err.Error(), test.trouble)
 			})
 		})
 	}
@@ -177,7 +177,7 @@ func TestReplyAndControl(t *testing.T) {
 	if err := receive(t, closed, "still open"); !websocket.IsCloseError(err, 4000) {
 		t.Errorf("reconnecting closed with %v, want 4000", err)
 	}
-	h.awaitError(resources.StateBackingOff, "control[0]")
+	h.awaitError(control.StateBackingOff, "control[0]")
 	expect("all", `{"ack":"e1"}`)
 	turn <- `{"do":"new"}`
 	if err := receive(t, closed, "still open"); !websocket.IsCloseError(err, 1000) {
@@ -340,9 +340,9 @@ func TestRefusedSubscriptionsPause(t *testing.T) {
 	})
 	h := start(t, url, `, "subscribe": [{"type": "subscribe"}], "control": [{"when": "data.type == 'error'", "do": "resubscribe"}],
 		"reconnect": {"initial": "10s", "jitter": "none"}`)
-	c := h.awaitState(resources.StateConnected)
+	c := h.awaitState(control.StateConnected)
 	for c.Err == nil {
-		c = h.awaitState(resources.StateConnected)
+		c = h.awaitState(control.StateConnected)
 	}
 	if !strings.Contains(c.Err.Error(), "authentication failure") {
 		t.Errorf("got the error %q, want the server's message", c.Err)

@@ -11,13 +11,17 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/internal/feed/placeholder"
-	"github.com/drm-cluster/drm/internal/feed/relink"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
+	"github.com/drm-cluster/drm/resources/internal/relink"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Values of ping.type.
@@ -45,10 +49,10 @@ type spec struct {
 	URLFrom      *urlFrom                     `json:"url_from"`
 	Headers      placeholder.Headers[sendEnv] `json:"headers"`
 	Subprotocols []subprotocol                `json:"subprotocols"`
-	Auth         post.Auth                    `json:"auth"`
-	TLS          resources.TLS                `json:"tls"`
-	Network      resources.Network            `json:"network"`
-	Secrets      resources.Secrets            `json:"secrets"` // for ${secret:name} in templates
+	Auth         httpclient.Auth              `json:"auth"`
+	TLS          egress.TLS                   `json:"tls"`
+	Network      egress.Network               `json:"network"`
+	Secrets      placeholder.Secrets          `json:"secrets"` // for ${secret:name} in templates
 
 	Handshake []handshakeStep    `json:"handshake"`
 	Requests  []subscribeRequest `json:"subscribe_http"` // made after the handshake, for services that take subscriptions by HTTP
@@ -57,7 +61,7 @@ type spec struct {
 	Resume    *resumeSpec        `json:"resume"`
 	Reply     replyRules         `json:"reply"`
 	Control   []controlSpec      `json:"control"`
-	SendRate  resources.Rate     `json:"send_rate"` // for all outgoing messages together
+	SendRate  specs.Rate         `json:"send_rate"` // for all outgoing messages together
 	EmitGaps  bool               `json:"emit_gaps"`
 
 	pipeline.Rules[exprEnv]
@@ -70,17 +74,17 @@ type spec struct {
 	IdleTimeout cluster.Duration `json:"idle_timeout" min:"0s" max:"168h"`
 	MaxLifetime cluster.Duration `json:"max_lifetime" min:"0s" max:"8760h"`
 
-	MaxMessageSize      resources.Size `json:"max_message_size" min:"1B" max:"1GiB"` // on the wire
-	MaxDecompressedSize resources.Size `json:"max_decompressed_size" min:"1B" max:"1GiB"`
-	Compression         bool           `json:"compression"`
+	MaxMessageSize      specs.Size `json:"max_message_size" min:"1B" max:"1GiB"` // on the wire
+	MaxDecompressedSize specs.Size `json:"max_decompressed_size" min:"1B" max:"1GiB"`
+	Compression         bool       `json:"compression"`
 	// for payloads that the service compresses itself
 	Decompress   string `json:"decompress" oneof:"auto none gzip deflate"`
 	ValidateUTF8 bool   `json:"validate_utf8"`
 
-	Ping         pingSpec               `json:"ping"`
-	Reconnect    resources.Reconnect    `json:"reconnect"`
-	ConnectLimit resources.ConnectLimit `json:"connect_limit"`
-	Buffer       sink.BufferSpec        `json:"buffer"`
+	Ping         pingSpec            `json:"ping"`
+	Reconnect    pacing.Reconnect    `json:"reconnect"`
+	ConnectLimit pacing.ConnectLimit `json:"connect_limit"`
+	Buffer       sink.BufferSpec     `json:"buffer"`
 
 	CloseCodes      closeCodes `json:"close_codes"`
 	CloseOnHandover int        `json:"close_on_handover" min:"1000" max:"4999"`
@@ -93,21 +97,21 @@ type spec struct {
 }
 
 type (
-	condition = resources.Expression[exprEnv, bool]
-	value     = resources.Expression[exprEnv, any]
+	condition = expr.Expression[exprEnv, bool]
+	value     = expr.Expression[exprEnv, any]
 )
 
 // httpCall describes an HTTP request that accompanies the WebSocket.
 type httpCall struct {
-	post.Endpoint
+	httpclient.Endpoint
 
 	Headers placeholder.Headers[sendEnv] `json:"headers"`
 	Method  string                       `json:"method" oneof:"GET POST PUT PATCH"`
 	Body    template                     `json:"body"`
 	Timeout cluster.Duration             `json:"timeout" min:"100ms" max:"5m"`
 
-	urlTemplate template          // nil if the URL has no expressions; otherwise URL is its outline
-	bodySecrets resources.Secrets // like Secrets, but of two with the same name, the spec's applies
+	urlTemplate template            // nil if the URL has no expressions; otherwise URL is its outline
+	bodySecrets placeholder.Secrets // like Secrets, but of two with the same name, the spec's applies
 }
 
 func defaultCall() httpCall {
@@ -117,7 +121,7 @@ func defaultCall() httpCall {
 // urlFrom describes the request that returns the URL for each connection.
 type urlFrom struct {
 	httpCall
-	Extract resources.Expression[responseEnv, any] `json:"extract"`
+	Extract expr.Expression[responseEnv, any] `json:"extract"`
 }
 
 // subscribeRequest is an entry of subscribe_http.
@@ -133,7 +137,7 @@ type keepaliveSpec struct {
 func (k *keepaliveSpec) UnmarshalJSON(b []byte) error {
 	type fields keepaliveSpec
 	k.httpCall, k.Interval = defaultCall(), cluster.Duration(30*time.Minute)
-	return resources.Decode(b, (*fields)(k))
+	return specs.Decode(b, (*fields)(k))
 }
 
 // handshakeStep is one step of the spec's handshake. It either waits for a message or sends one.
@@ -154,7 +158,7 @@ type resumeSpec struct {
 	PersistEvery cluster.Duration `json:"persist_every" min:"100ms" max:"1h"`
 	Unlimited    bool             `json:"unlimited"` // resuming connections are exempt from connect_limit.rate
 
-	InvalidWhen resources.Expression[refusalEnv, bool] `json:"invalid_when"`
+	InvalidWhen expr.Expression[refusalEnv, bool] `json:"invalid_when"`
 }
 
 // controlSpec maps matching messages from the server to an action.
@@ -192,8 +196,8 @@ func defaults() spec {
 		Decompress:          inflateAuto,
 		ValidateUTF8:        true,
 		Ping:                pingSpec{Type: pingControl, Interval: second(20), Timeout: second(20)},
-		Reconnect:           resources.DefaultReconnect(time.Second, time.Minute),
-		ConnectLimit:        resources.DefaultConnectLimit(),
+		Reconnect:           pacing.DefaultReconnect(time.Second, time.Minute),
+		ConnectLimit:        pacing.DefaultConnectLimit(),
 		Buffer:              pipeline.DefaultBuffer(sink.FullBlock),
 		CloseCodes:          closeCodes{Slow: []int{1008, 1013}},
 		CloseOnHandover:     1001,
@@ -204,38 +208,38 @@ func defaults() spec {
 func (u *urlFrom) UnmarshalJSON(b []byte) error {
 	type fields urlFrom
 	u.httpCall = defaultCall()
-	return resources.Decode(b, (*fields)(u))
+	return specs.Decode(b, (*fields)(u))
 }
 
 // UnmarshalJSON decodes the request with its defaults.
 func (r *subscribeRequest) UnmarshalJSON(b []byte) error {
 	r.httpCall = defaultCall()
-	return resources.Decode(b, &r.httpCall)
+	return specs.Decode(b, &r.httpCall)
 }
 
 // UnmarshalJSON decodes the field with its defaults.
 func (s *handshakeStep) UnmarshalJSON(b []byte) error {
 	type fields handshakeStep
 	s.Timeout = cluster.Duration(10 * time.Second)
-	return resources.Decode(b, (*fields)(s))
+	return specs.Decode(b, (*fields)(s))
 }
 
 // UnmarshalJSON decodes the field with its defaults.
 func (r *resumeSpec) UnmarshalJSON(b []byte) error {
 	type fields resumeSpec
 	r.MaxAge, r.PersistEvery = cluster.Duration(time.Minute), cluster.Duration(time.Second)
-	return resources.Decode(b, (*fields)(r))
+	return specs.Decode(b, (*fields)(r))
 }
 
 // reservedHeaders are set by drm and may not appear in a spec. checkSubprotocols refuses one more.
 var reservedHeaders = []string{
-	"Upgrade", "Connection", "Sec-Websocket-Key", "Sec-Websocket-Version", "Sec-Websocket-Extensions", resources.FenceHeader,
+	"Upgrade", "Connection", "Sec-Websocket-Key", "Sec-Websocket-Version", "Sec-Websocket-Extensions", cluster.FenceHeader,
 }
 
 // readSpec decodes a spec strictly and validates it.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
-	return &s, resources.Decode(raw, &s, s.Notify.Check, s.check)
+	return &s, specs.Decode(raw, &s, s.Notify.Check, s.check)
 }
 
 // check normalizes the spec, and validates its fields and their combinations.
@@ -269,7 +273,7 @@ func (s *spec) checkAddress() error {
 	case s.URLFrom == nil:
 		address = s.checkOwnURL(s.URL)
 	case s.URL != "":
-		address = resources.Wrong("url", "is set together with url_from; remove one of them")
+		address = specs.Wrong("url", "is set together with url_from; remove one of them")
 	default:
 		address = s.URLFrom.check(s)
 	}
@@ -277,7 +281,7 @@ func (s *spec) checkAddress() error {
 	if name := s.Auth.Header(); name != "" {
 		own = append(slices.Clip(own), name)
 	}
-	digest := resources.WrongIf(s.Auth.Digest(), "auth.type", `is "digest", which works only for HTTP requests, not for a websocket handshake`)
+	digest := specs.WrongIf(s.Auth.Digest(), "auth.type", `is "digest", which works only for HTTP requests, not for a websocket handshake`)
 	return errors.Join(s.Network.Check(), address, digest, s.Headers.ListFixed().Check(own...), s.checkHeaders(s.Headers, s.Secrets),
 		s.Headers.CheckToken("headers", s.Auth.NeedsToken()), s.Auth.Check(&s.Network), s.TLS.Check())
 }
@@ -289,7 +293,7 @@ func (s *spec) checkOwnURL(raw string) error {
 		return err
 	}
 	if t.Uses("data") && !usesResume(t) {
-		return resources.Wrong("url", "uses data, but no message has arrived before connecting; capture the value, and write ${resume.name}")
+		return specs.Wrong("url", "uses data, but no message has arrived before connecting; capture the value, and write ${resume.name}")
 	}
 	plain, err := s.Secrets.CheckURL("url", raw)
 	if err != nil {
@@ -300,11 +304,11 @@ func (s *spec) checkOwnURL(raw string) error {
 
 // checkURL validates a WebSocket URL and checks that network.ports allows its port.
 func (s *spec) checkURL(field, raw string) error {
-	overlooked := resources.CheckURL(field, raw, "ws", "wss")
+	overlooked := httpx.CheckURL(field, raw, "ws", "wss")
 	if len(s.Network.Ports) == 0 || overlooked != nil && !cluster.IsOverlooked(overlooked) {
 		return overlooked
 	}
-	_, port, err := net.SplitHostPort(resources.HostOf(raw))
+	_, port, err := net.SplitHostPort(httpx.HostOf(raw))
 	if err != nil {
 		return overlooked
 	}
@@ -314,7 +318,7 @@ func (s *spec) checkURL(field, raw string) error {
 
 // checkServerURL validates a URL that a server supplied. It rejects a downgrade from TLS in primary to plain text.
 func (s *spec) checkServerURL(raw, primary string) error {
-	var errs *resources.SpecError
+	var errs *specs.SpecError
 	if err := s.checkURL("url", raw); errors.As(err, &errs) && !errs.PassedBefore {
 		return errors.New("the url from the server " + errs.Problem)
 	}
@@ -332,7 +336,7 @@ func isSecure(raw string) bool {
 
 func (u *urlFrom) check(s *spec) error {
 	return errors.Join(
-		resources.WrongIf(u.Extract.Empty(), "url_from.extract", `is missing; set an expression that finds the url in the response, such as "data.url"`),
+		specs.WrongIf(u.Extract.Empty(), "url_from.extract", `is missing; set an expression that finds the url in the response, such as "data.url"`),
 		u.httpCall.check(s, "url_from"),
 	)
 }
@@ -346,9 +350,9 @@ func (c *httpCall) check(s *spec, field string) (err error) {
 		err = c.Endpoint.Check(&s.Network)
 	}
 	hasToken := s.findCredentials(c).Auth.NeedsToken()
-	return resources.Within(field, errors.Join(
+	return specs.Within(field, errors.Join(
 		err,
-		resources.WrongIf(c.Method == "GET" && len(c.Body) > 0, "body", `is set, but method "GET" has no body`),
+		specs.WrongIf(c.Method == "GET" && len(c.Body) > 0, "body", `is set, but method "GET" has no body`),
 		placeholder.Check("body", c.Body, c.Secrets), s.checkReferences("body", c.Body),
 		s.checkHeaders(c.Headers, c.Secrets),
 		placeholder.CheckToken("url", c.urlTemplate, hasToken), placeholder.CheckToken("body", c.Body, hasToken), c.Headers.CheckToken("headers", hasToken),
@@ -358,18 +362,18 @@ func (c *httpCall) check(s *spec, field string) (err error) {
 // findCredentials returns the request whose headers, auth and tls apply to c. That is c, except that a keepalive_http
 // without any of them has those of url_from.
 func (s *spec) findCredentials(c *httpCall) *httpCall {
-	if s.URLFrom != nil && s.Keepalive != nil && c == &s.Keepalive.httpCall && len(c.Headers) == 0 && !hasAuth(&c.Auth) && c.TLS == (resources.TLS{}) {
+	if s.URLFrom != nil && s.Keepalive != nil && c == &s.Keepalive.httpCall && len(c.Headers) == 0 && !hasAuth(&c.Auth) && c.TLS == (egress.TLS{}) {
 		return &s.URLFrom.httpCall
 	}
 	return c
 }
 
 // hasAuth reports whether a has a type other than "none".
-func hasAuth(a *post.Auth) bool { return *a != post.Auth{} }
+func hasAuth(a *httpclient.Auth) bool { return *a != httpclient.Auth{} }
 
 // mergeSecrets returns the secrets of both maps. Those of preferred replace others with the same name. The result
 // may be one of the arguments.
-func mergeSecrets(others, preferred resources.Secrets) resources.Secrets {
+func mergeSecrets(others, preferred placeholder.Secrets) placeholder.Secrets {
 	switch {
 	case len(others) == 0:
 		return preferred
@@ -386,17 +390,17 @@ func (s *spec) checkTiming() error {
 	limit := s.messageLimit()
 	rate, pings := s.SendRate.PerSecond(), time.Duration(s.Ping.Interval*9/10) // the shortest interval after jitter
 	return errors.Join(
-		resources.WrongIf(s.Ping.Type == pingMessage && len(s.Ping.Message) == 0, "ping.message", `is missing; a ping of type "message" needs one`),
-		resources.WrongIf(s.Ping.Type != pingMessage && len(s.Ping.Message) > 0, "ping",
+		specs.WrongIf(s.Ping.Type == pingMessage && len(s.Ping.Message) == 0, "ping.message", `is missing; a ping of type "message" needs one`),
+		specs.WrongIf(s.Ping.Type != pingMessage && len(s.Ping.Message) > 0, "ping",
 			fmt.Sprintf("has a message, which type %q does not use", s.Ping.Type)),
-		resources.WrongIf(s.Ping.Type == pingNone && s.IdleTimeout == 0, "ping.type",
+		specs.WrongIf(s.Ping.Type == pingNone && s.IdleTimeout == 0, "ping.type",
 			`is "none" and idle_timeout is 0: a dead connection would never be noticed; set one of them`),
 		s.Reconnect.Check(),
-		resources.WrongIf(s.MaxLifetime > 0 && s.MaxLifetime < s.Reconnect.Initial, "max_lifetime",
+		specs.WrongIf(s.MaxLifetime > 0 && s.MaxLifetime < s.Reconnect.Initial, "max_lifetime",
 			"is below reconnect.initial: connections would be renewed faster than failed ones are retried"),
-		resources.WrongIf(s.Ping.Type == pingMessage && rate > 0 && rate*pings.Seconds() <= 1, "ping.interval",
+		specs.WrongIf(s.Ping.Type == pingMessage && rate > 0 && rate*pings.Seconds() <= 1, "ping.interval",
 			"leaves no room for other messages within send_rate; raise one of them"),
-		resources.WrongIf(int64(s.Buffer.MaxBytes) < limit, "buffer.max_bytes",
+		specs.WrongIf(int64(s.Buffer.MaxBytes) < limit, "buffer.max_bytes",
 			fmt.Sprintf("has no room for one message of %d bytes; raise it, or lower max_message_size", limit)),
 	)
 }
@@ -408,9 +412,9 @@ func (s *spec) checkMessages() error {
 	for i, step := range s.Handshake {
 		field := fmt.Sprintf("handshake[%d]", i)
 		errs = append(errs,
-			resources.WrongIf(step.Expect.Empty() == (len(step.Send) == 0), field, "must have either expect or send"),
-			resources.WrongIf(step.Expect.Empty() && !step.Fatal.Empty(), field+".fatal", "is for steps with expect"),
-			resources.WrongIf(step.Expect.Empty() && step.Deliver, field+".deliver", "is for steps with expect"),
+			specs.WrongIf(step.Expect.Empty() == (len(step.Send) == 0), field, "must have either expect or send"),
+			specs.WrongIf(step.Expect.Empty() && !step.Fatal.Empty(), field+".fatal", "is for steps with expect"),
+			specs.WrongIf(step.Expect.Empty() && step.Deliver, field+".deliver", "is for steps with expect"),
 			s.checkTemplate(field+".send", step.Send))
 	}
 	for i := range s.Requests {
@@ -432,24 +436,24 @@ func (s *spec) checkResume() error {
 		return nil
 	}
 	errs := []error{
-		resources.WrongIf(len(r.Capture) == 0, "resume.capture",
+		specs.WrongIf(len(r.Capture) == 0, "resume.capture",
 			`is missing: there would be nothing to resume with; add a value, such as {"seq": "data.seq"}`),
 		s.checkTemplate("resume.send", r.Send),
 		s.checkTemplate("resume.url", r.URL),
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Capture)) {
-		errs = append(errs, resources.WrongIf(r.Capture[name].Empty(), "resume.capture."+name, "is empty"))
+		errs = append(errs, specs.WrongIf(r.Capture[name].Empty(), "resume.capture."+name, "is empty"))
 	}
 	return errors.Join(errs...)
 }
 
 // checkCodes validates close_on_handover and close_codes.
 func (s *spec) checkCodes() error {
-	errs := []error{resources.WrongIf(s.CloseOnHandover > 1001 && s.CloseOnHandover < 3000, "close_on_handover",
+	errs := []error{specs.WrongIf(s.CloseOnHandover > 1001 && s.CloseOnHandover < 3000, "close_on_handover",
 		"must be 1000, 1001 or from 3000 to 4999")}
 	for _, code := range slices.Concat(s.CloseCodes.Fatal, s.CloseCodes.NoResume, s.CloseCodes.Slow) {
 		if !canReceive(code) {
-			errs = append(errs, resources.Wrong("close_codes",
+			errs = append(errs, specs.Wrong("close_codes",
 				fmt.Sprintf("has %d, which is not a valid close code; use 1000 to 1003, 1005 (for none), 1007 to 1013 and 3000 to 4999", code)))
 		}
 	}
@@ -476,7 +480,7 @@ func (s *spec) messageLimit() int64 {
 // originOf returns the scheme, host and port of a validated URL.
 func originOf(raw string) string {
 	if isSecure(raw) {
-		return "wss://" + resources.HostOf(raw)
+		return "wss://" + httpx.HostOf(raw)
 	}
-	return "ws://" + resources.HostOf(raw)
+	return "ws://" + httpx.HostOf(raw)
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/internal/testing/spectest"
-	"github.com/drm-cluster/drm/sink"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Every spec error explains how to fix it.

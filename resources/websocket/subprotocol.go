@@ -6,9 +6,10 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/drm-cluster/drm/internal/feed/expr"
-	"github.com/drm-cluster/drm/internal/feed/placeholder"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
 )
 
 // subprotocol is an entry of subprotocols. APIs for browsers take a token there, so it is written like a header's value.
@@ -26,7 +27,7 @@ var secretPlaceholder = regexp.MustCompile(`\$\{secret:[^}]*\}`)
 
 // checkSubprotocols validates subprotocols as far as they are written in the spec, and refuses their header.
 func (s *spec) checkSubprotocols() error {
-	errs := []error{resources.WrongIf(s.Headers.ListFixed().Has(protocolHeader), "headers",
+	errs := []error{specs.WrongIf(s.Headers.ListFixed().Has(protocolHeader), "headers",
 		`has Sec-WebSocket-Protocol, which a spec cannot set; list its values in subprotocols, such as ["bearer", {"from_env": "NAME"}]`)}
 	for i, p := range s.Subprotocols {
 		errs = append(errs, s.checkSubprotocol(fmt.Sprintf("subprotocols[%d]", i), p))
@@ -40,18 +41,18 @@ func (s *spec) checkSubprotocol(field string, p subprotocol) error {
 	if p.Template != nil {
 		outline, _ := p.Template.Outline()
 		text = secretPlaceholder.ReplaceAllString(strings.TrimSpace(outline), "*")
-		return errors.Join(s.checkTemplate(field, p.Template), resources.WrongIf(!resources.IsToken(text), field, invalidSubprotocol))
+		return errors.Join(s.checkTemplate(field, p.Template), specs.WrongIf(!httpx.IsToken(text), field, invalidSubprotocol))
 	}
 	_, err := placeholder.ParseText[sendEnv](field, text)
-	switch unfilled, ok := errors.AsType[*resources.SpecError](err); {
+	switch unfilled, ok := errors.AsType[*specs.SpecError](err); {
 	case ok: // a header may go on with the literal text, but that is never a valid subprotocol
-		return resources.Wrong(field, unfilled.Problem)
+		return specs.Wrong(field, unfilled.Problem)
 	case !isWritten:
 		return nil
 	case text == "":
-		return resources.Wrong(field, "is empty; remove it")
+		return specs.Wrong(field, "is empty; remove it")
 	}
-	return resources.WrongIf(!resources.IsToken(text), field, invalidSubprotocol)
+	return specs.WrongIf(!httpx.IsToken(text), field, invalidSubprotocol)
 }
 
 // fillSubprotocols returns the subprotocols to offer in one attempt, whose access token is token. A foreign target gets
@@ -68,7 +69,7 @@ func (sock *socket) fillSubprotocols(to dialTarget, token string) (offered []str
 			return nil, fmt.Errorf("set subprotocols[%d]: %w", i, err)
 		case size+len(value) > expr.MaxHeadBytes:
 			return nil, fmt.Errorf("set subprotocols: %w", expr.ErrHeadTooLarge)
-		case resources.IsToken(value):
+		case httpx.IsToken(value):
 			offered, size = append(offered, value), size+len(value)
 		case value != "":
 			return nil, fmt.Errorf("set subprotocols[%d]: its value %s", i, invalidSubprotocol)

@@ -7,8 +7,9 @@ import (
 
 	"golang.org/x/net/publicsuffix"
 
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // dialTarget is the URL for one connection attempt.
@@ -75,7 +76,7 @@ func (sock *socket) fetchURL(values exprEnv) (string, *failure) {
 	}
 	raw := result.body
 	sock.feed.Tokens.Secrets.AddFrom("url_from", string(raw))
-	response := resources.ParseData(raw)
+	response := expr.ParseData(raw)
 	found, err := from.Extract.Eval(responseEnv{Data: response})
 	to, isText := found.(string)
 	switch {
@@ -83,7 +84,7 @@ func (sock *socket) fetchURL(values exprEnv) (string, *failure) {
 		return "", newFailure(pipeline.RetryBackoff, "request url_from: extract: %w", err).withVerdict(tokenSuspect)
 	case !isText || to == "":
 		return "", newFailure(pipeline.RetryBackoff, "request url_from: extract found no string in the response; is the response an error, or is url_from.extract wrong?%s",
-			resources.Said(raw)).withVerdict(tokenSuspect)
+			httpx.Said(raw)).withVerdict(tokenSuspect)
 	}
 	if err := sock.spec.checkServerURL(to, from.URL); err != nil {
 		return "", newFailure(pipeline.RetryBackoff, "request url_from: %w", err)

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/feed/placeholder"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
 )
 
 // exprEnv holds the variables available to a spec's expressions.
@@ -26,7 +26,7 @@ type sendEnv struct {
 }
 
 // template is an outgoing text with placeholders.
-type template = resources.Template[sendEnv]
+type template = placeholder.Template[sendEnv]
 
 // checkTemplate returns an error if t uses a secret, token or value that the spec does not define.
 func (s *spec) checkTemplate(field string, t template) error {
@@ -34,7 +34,7 @@ func (s *spec) checkTemplate(field string, t template) error {
 }
 
 // checkHeaders is checkTemplate for headers, which may use the given secrets.
-func (s *spec) checkHeaders(h placeholder.Headers[sendEnv], secrets resources.Secrets) error {
+func (s *spec) checkHeaders(h placeholder.Headers[sendEnv], secrets placeholder.Secrets) error {
 	errs := []error{h.Check("headers", secrets)}
 	for name, value := range h {
 		errs = append(errs, s.checkReferences("headers."+name, value.Template))
@@ -47,11 +47,11 @@ func (s *spec) checkReferences(field string, t template) error {
 	var errs []error
 	for _, name := range t.Members("resume") {
 		if s.Resume == nil || s.Resume.Capture[name].Empty() {
-			errs = append(errs, resources.Wrong(field, fmt.Sprintf(`uses resume.%s, which is not in resume.capture; add it there, such as {%[1]q: "data.%[1]s"}`, name)))
+			errs = append(errs, specs.Wrong(field, fmt.Sprintf(`uses resume.%s, which is not in resume.capture; add it there, such as {%[1]q: "data.%[1]s"}`, name)))
 		}
 	}
 	if s.URLFrom == nil && len(t.Members("url_from")) > 0 {
-		errs = append(errs, resources.Wrong(field, "uses the response to url_from, but the spec has no url_from"))
+		errs = append(errs, specs.Wrong(field, "uses the response to url_from, but the spec has no url_from"))
 	}
 	return errors.Join(errs...)
 }
@@ -82,7 +82,7 @@ func (sock *socket) renderMessage(t template, values exprEnv, urlResponse any) (
 }
 
 // compileURL is placeholder.ParseURL, and also validates the references to resume and url_from.
-func (s *spec) compileURL(raw string, secrets resources.Secrets) (outline string, t template, err error) {
+func (s *spec) compileURL(raw string, secrets placeholder.Secrets) (outline string, t template, err error) {
 	outline, t, err = placeholder.ParseURL[sendEnv]("url", raw, secrets)
 	return outline, t, errors.Join(err, s.checkReferences("url", t))
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/specs"
 )
 
 // A value cannot escape the JSON string that contains its placeholder. It keeps its type if the placeholder stands
@@ -15,7 +15,7 @@ func TestTemplates(t *testing.T) {
 		Data:   map[string]any{"id": `x","admin":true,"y":"`, "n": 7, "list": []any{1, "a"}},
 		Resume: map[string]any{"seq": 41, "session": "s-1"},
 	}
-	secrets := map[string]resources.Secret{"token": resources.Literal(`hu"sh`)}
+	secrets := map[string]specs.Secret{"token": specs.Literal(`hu"sh`)}
 	var captured value
 	if err := captured.UnmarshalText([]byte("data")); err != nil {
 		t.Fatal(err)

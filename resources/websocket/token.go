@@ -12,9 +12,9 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // tokenVerdict is what the end of a connection implies for the tokens that opened it, as the equivalent HTTP status.
@@ -81,7 +81,7 @@ func (sock *socket) discardTokens(v tokenVerdict) {
 }
 
 // recordToken notes that the connection relies on a token of poster.
-func (c *httpClients) recordToken(poster *post.Poster, token tokens.Access) {
+func (c *httpClients) recordToken(poster *httpclient.Poster, token tokens.Access) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.used[poster] = token
@@ -126,7 +126,7 @@ func (sock *socket) logIn(ctx context.Context) error {
 	}
 	cause := dialFailure(err)
 	sock.resume.recordDial(dialTarget{primary: true}, cause)
-	sock.connector.CountAttempt(resources.HostOf(sock.baseURL()), &cause.Failure)
+	sock.connector.CountAttempt(httpx.HostOf(sock.baseURL()), &cause.Failure)
 	return &cause.Failure
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/logintest"
-	"github.com/drm-cluster/drm/resources"
 )
 
 func TestRefusedUpgradeIsRepeatedWithANewToken(t *testing.T) {
@@ -107,7 +107,7 @@ func TestOnlyAStatedExpiryShortensMaxLifetime(t *testing.T) {
 	const day = 24 * time.Hour
 	for members, want := range map[string]time.Duration{"": 7 * day, `, "expires_in": 3600`: time.Hour, `, "expires_in": 172800`: 2 * day} {
 		h := start(t, url, serveTokens(t, members))
-		h.awaitState(resources.StateConnected)
+		h.awaitState(control.StateConnected)
 		h.runner.mu.Lock()
 		sock := h.runner.sockets["feed"]
 		h.runner.mu.Unlock()
@@ -128,7 +128,7 @@ func TestCloseCodeKeepsTheBackoff(t *testing.T) {
 		_ = readUntilClosed(conn)
 	})
 	public, _, _ := strings.Cut(url, "?")
-	for url, want := range map[string]string{url: resources.StateAuthFailed, public: resources.StateBackingOff} {
+	for url, want := range map[string]string{url: control.StateAuthFailed, public: control.StateBackingOff} {
 		if c := start(t, url, "").awaitProblem(); c.State != want || time.Until(c.NextTry) > 2*time.Second {
 			t.Errorf("%s: got %+v, want %s with an attempt within reconnect.initial", url, c, want)
 		}
@@ -147,7 +147,7 @@ func TestWhatMeansAuthFailed(t *testing.T) {
 		})
 	}
 	rule := func(when string) string { return `, "control": [{"when": "` + when + `", "do": "auth_failed"}]` }
-	const failed, other, declared = resources.StateAuthFailed, resources.StateBackingOff, "control marks that"
+	const failed, other, declared = control.StateAuthFailed, control.StateBackingOff, "control marks that"
 	for name, tc := range map[string]struct {
 		server              http.HandlerFunc
 		fields, state, text string
@@ -175,7 +175,7 @@ func TestLateCloseRejectsNoKey(t *testing.T) {
 		startInMemory(t, serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) {
 			time.Sleep(loginPeriod)
 			_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(4401, ""), noDeadline)
-		}), "", nil).awaitError(resources.StateBackingOff, "4401")
+		}), "", nil).awaitError(control.StateBackingOff, "4401")
 	})
 }
 

@@ -9,7 +9,7 @@
 //
 // Package pipeline shapes and delivers the messages, and decides when to reconnect.
 //
-// A resource reports these states of package resources: waiting, connecting, connected, sink_blocked, backing_off,
+// A resource reports these states of package control: waiting, connecting, connected, sink_blocked, backing_off,
 // silent and auth_failed.
 //
 // Guarantees:
@@ -45,12 +45,15 @@ import (
 	"net"
 	"sync"
 
-	"github.com/drm-cluster/drm/internal/feed/notice"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
-	"github.com/drm-cluster/drm/sink"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Kind is the name of this kind in resource keys.
@@ -61,10 +64,10 @@ const Kind = "websocket"
 type Options struct {
 	Sinks   *sink.Set
 	Book    *state.Book
-	Clients *post.Clients      // if nil, created with Guard
-	Guard   *resources.Guard   // nil means the strictest egress guard
-	Budgets *resources.Budgets // if nil, the budgets of a single-node cluster
-	Meter   resources.Meter
+	Clients *httpclient.Clients // if nil, created with Guard
+	Guard   *egress.Guard       // nil means the strictest egress guard
+	Budgets *pacing.Budgets     // if nil, the budgets of a single-node cluster
+	Meter   metrics.Meter
 	Log     *slog.Logger // nil disables logging
 
 	Notices *notice.Notifier // if nil, the notify field has no effect
@@ -73,7 +76,7 @@ type Options struct {
 // Runner runs websocket resources. It implements cluster.Runner.
 type Runner struct {
 	kind    pipeline.Kind
-	clients *post.Clients
+	clients *httpclient.Clients
 	// A sample replaces both functions. So do tests that use virtual time with dialTCP.
 	dialTCP  dialFunc
 	startTLS func(ctx context.Context, s *spec, conn net.Conn, addr string) (net.Conn, error)
@@ -88,16 +91,16 @@ type Runner struct {
 // New returns a Runner.
 func New(o Options) *Runner {
 	if o.Guard == nil {
-		o.Guard = &resources.Guard{}
+		o.Guard = &egress.Guard{}
 	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
 	if o.Budgets == nil {
-		o.Budgets = resources.NewBudgets(func() int { return 1 }, o.Meter)
+		o.Budgets = pacing.NewBudgets(func() int { return 1 }, o.Meter)
 	}
 	if o.Clients == nil {
-		o.Clients = post.NewClients(o.Guard)
+		o.Clients = httpclient.NewClients(o.Guard)
 	}
 	return &Runner{
 		kind:    pipeline.Kind{Sinks: o.Sinks, Book: o.Book, Budgets: o.Budgets, Meter: o.Meter, Log: o.Log, Notices: o.Notices},
@@ -112,4 +115,4 @@ func (r *Runner) Check(raw json.RawMessage) error {
 }
 
 // Opens implements cluster.Opener. A run is open once it is connected.
-func (r *Runner) Opens(state string) bool { return resources.IsOpen(state) }
+func (r *Runner) Opens(state string) bool { return control.IsOpen(state) }

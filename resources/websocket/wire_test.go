@@ -11,8 +11,8 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // No data is lost or added if messages arrive in parts with pauses.
@@ -34,7 +34,7 @@ func TestPausesBetweenAndWithinMessages(t *testing.T) {
 			t.Fatalf("got %q, want %q in %v", got, want, event)
 		}
 	}
-	h.awaitState(resources.StateConnected)
+	h.awaitState(control.StateConnected)
 	if n := h.count.messages(); n != 5 {
 		t.Errorf("%d messages counted, want 5", n)
 	}

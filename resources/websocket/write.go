@@ -8,8 +8,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 const (
@@ -74,7 +74,7 @@ func (s *session) flushSends() error {
 			if s.established {
 				return nil
 			}
-			if err := resources.Wait(s.ctx, left); err != nil {
+			if err := fence.Wait(s.ctx, left); err != nil {
 				return err
 			}
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 // event is an event to publish. If id is empty, drm generates one.
@@ -150,7 +151,7 @@ func (c etcdClient) removeSpec(k cluster.Key) error {
 
 func (c etcdClient) publishEvent(e event) (bool, error) {
 	e.id = cmp.Or(e.id, rand.Text())
-	key := prefix + events.Root + e.topic + "/" + e.id
+	key := prefix + eventlog.Root + e.topic + "/" + e.id
 	answer, err := c.fleet.Client.Txn(c.t.Context()).If(clientv3.Compare(clientv3.CreateRevision(key), "=", 0)).
 		Then(clientv3.OpPut(key, c.encodeJSON(newCloudEvent(e)))).Commit()
 	return err == nil && !answer.Succeeded, err

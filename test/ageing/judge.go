@@ -12,8 +12,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/base/retention"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/internal/testing/wait"
 )
@@ -38,7 +37,7 @@ type webhook struct {
 // recordAccepted records that every webhook of e's topic must account for e.
 func (s *stage) recordAccepted(e event) {
 	for _, w := range s.webhooks {
-		if events.Match(w.topic, e.topic) {
+		if eventlog.Match(w.topic, e.topic) {
 			w.accepted = append(w.accepted, e.data.Seq)
 		}
 	}
@@ -123,7 +122,7 @@ func (s *stage) takeInventory() inventory {
 	must(s.t, err)
 	omitted := 0
 	for _, l := range answer.Leases {
-		if cluster.LeaseID(l.ID).Term() == claims[retention.TrimKey].Lease.Term() && omitted < maxNodeLeases {
+		if cluster.LeaseID(l.ID).Term() == claims[eventlog.TrimKey].Lease.Term() && omitted < maxNodeLeases {
 			omitted++
 			continue
 		}

@@ -12,8 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/base/retention"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/provider"
 	"github.com/drm-cluster/drm/internal/testing/wait"
 )
@@ -82,7 +81,7 @@ func (s *stage) endCycle(occasion string, customers ...*customer) {
 	for _, c := range customers {
 		s.awaitNoKeys("state/webhook/" + c.name)
 	}
-	s.awaitNoKeys(events.Root)
+	s.awaitNoKeys(eventlog.Root)
 	s.t.Logf("%s is over", occasion)
 }
 
@@ -91,7 +90,7 @@ func (s *stage) publishToNewTopics() {
 	values := map[string]string{}
 	for range topicsPerCycle {
 		e := s.newEvent(fmt.Sprintf("customers.%0118d", s.lastSeq), fmt.Sprint("visit-", s.lastSeq))
-		values[events.Root+e.topic+"/"+e.id] = s.encodeJSON(e.data)
+		values[eventlog.Root+e.topic+"/"+e.id] = s.encodeJSON(e.data)
 		s.recordAccepted(e)
 	}
 	must(s.t, s.fleet.PutAll(s.t.Context(), values))
@@ -121,7 +120,7 @@ func (s *stage) playShortage() {
 	}
 	s.judgeUntil("the shortage", func() string {
 		const most = shortMaxEvents * 3 / 2 // recent delivered events may add half of the budget
-		if n := len(s.listKeys(events.Root)); n > most {
+		if n := len(s.listKeys(eventlog.Root)); n > most {
 			return fmt.Sprintf("want at most %d events in etcd, got %d", most, n)
 		}
 		return ""
@@ -150,7 +149,7 @@ func (s *stage) publishBatch(topic string) {
 // addLeftovers stores what earlier releases left of yesterday's events: leases, some with reservations of ids.
 func (s *stage) addLeftovers() {
 	for n := range uint64(10) {
-		id := int64(retention.NewLeaseID(prefix, retention.FindBucket(time.Now().Add(-24*time.Hour)), n))
+		id := int64(eventlog.NewLeaseID(prefix, eventlog.FindBucket(time.Now().Add(-24*time.Hour)), n))
 		_, err := clientv3.RetryLeaseClient(s.fleet.Client).LeaseGrant(s.t.Context(), &pb.LeaseGrantRequest{ID: id, TTL: 169 * 3600})
 		must(s.t, err)
 		if n%2 == 0 {

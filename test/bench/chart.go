@@ -12,8 +12,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/benchmark"
 	"github.com/drm-cluster/drm/internal/testing/recorder"
-	"github.com/drm-cluster/drm/measure"
 )
 
 // chart is a line chart over time.
@@ -229,7 +229,7 @@ func takeoverChart(what string, resources, died int, record recorder.Record, at 
 }
 
 // balanceChart plots each node's share while a fourth node joins and leaves.
-func balanceChart(runs []measure.Run, join, leave time.Time) chart {
+func balanceChart(runs []benchmark.Run, join, leave time.Time) chart {
 	changes := map[string][]change{}
 	end, most := 0.0, 0.0
 	for _, r := range runs {

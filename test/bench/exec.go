@@ -21,9 +21,9 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
+	"github.com/drm-cluster/drm/internal/benchmark"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/ports"
-	"github.com/drm-cluster/drm/measure"
 )
 
 // wrapper is a program that runs a command under a named lock.
@@ -84,7 +84,7 @@ func measureExec(ctx context.Context, s *stage) ([]row, error) {
 		}
 	}
 	medianRow := func(what string, times []time.Duration) row {
-		return valueRow(what, 1, 1000*measure.SpreadOf(times[warmUps:]).P50.Seconds(), "ms")
+		return valueRow(what, 1, 1000*benchmark.SpreadOf(times[warmUps:]).P50.Seconds(), "ms")
 	}
 	drm := medianRow(fmt.Sprintf("drm exec NAME -- true, median of %d", runs), elapsed[0])
 	etcdctl := medianRow("  etcdctl lock NAME -- true", elapsed[1]).baselineOf(drm)

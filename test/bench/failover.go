@@ -22,9 +22,10 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/benchmark"
+	"github.com/drm-cluster/drm/internal/testing/builddir"
 	"github.com/drm-cluster/drm/internal/testing/fleet"
 	"github.com/drm-cluster/drm/internal/testing/recorder"
-	"github.com/drm-cluster/drm/measure"
 )
 
 // measureKill times the failover after SIGKILL to a worker, whose supervisor then ends its term.
@@ -128,7 +129,7 @@ func (s *stage) measureFailover(ctx context.Context, what, picture string, goal 
 	for _, c := range record.Since(at) {
 		late = append(late, c.Opened.Sub(at))
 	}
-	spread := measure.SpreadOf(late)
+	spread := benchmark.SpreadOf(late)
 	if err := s.b.writeChart(picture, func() chart { return takeoverChart(what, s.n, held[victim.ID], record, at) }); err != nil {
 		return nil, err
 	}
@@ -226,7 +227,7 @@ func (s *stage) gapRows(ctx context.Context, what string, since time.Time, goal 
 	for _, g := range record.Gaps(since) {
 		gaps = append(gaps, g.Length)
 	}
-	spread := measure.SpreadOf(gaps)
+	spread := benchmark.SpreadOf(gaps)
 	longest := secondsRow(fmt.Sprintf("%s, %d moves: longest time without a connection", what, len(gaps)), s.n, spread.Max)
 	if goal > 0 {
 		longest = longest.atMost(goal)
@@ -325,7 +326,7 @@ func lastOpenedAt(conns []recorder.Conn) time.Time {
 func (s *stage) measureLossBaselines(ctx context.Context, drm row) ([]row, error) {
 	share := max(1, s.n/nodes)
 	// outside the range that nodes watch
-	locks := &inProcessStage{b: s.b, n: share, client: s.b.client, scratch: &measure.Scratch{Prefix: s.Prefix + "zz/"}}
+	locks := &inProcessStage{b: s.b, n: share, client: s.b.client, scratch: &benchmark.Scratch{Prefix: s.Prefix + "zz/"}}
 	n, took, err := locks.timeMutexTakeover(ctx, func(lost *concurrency.Session) error {
 		lost.Orphan()
 		return nil
@@ -343,7 +344,7 @@ func (s *stage) measureLossBaselines(ctx context.Context, drm row) ([]row, error
 
 // measureElections runs the program in the directory election. The first build takes minutes.
 func (s *stage) measureElections(ctx context.Context, n int) (seconds, writes float64, err error) {
-	root, err := fleet.Root()
+	root, err := builddir.Root()
 	if err != nil {
 		return 0, 0, err
 	}

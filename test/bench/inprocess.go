@@ -16,17 +16,17 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/benchmark"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/measure"
 )
 
 // inProcessStage is the cluster of one part whose nodes run in this process. It has its own etcd prefix.
 type inProcessStage struct {
-	*measure.Cluster
+	*benchmark.Cluster
 	b       *bench
 	n       int // number of resources
 	client  *clientv3.Client
-	scratch *measure.Scratch
+	scratch *benchmark.Scratch
 }
 
 // measureInProcess runs one part on nodes in this process, and appends a row for overlapping runs.
@@ -34,8 +34,8 @@ func (b *bench) measureInProcess(ctx context.Context, p part, n int) (rows []row
 	b.stageCount++
 	s := &inProcessStage{b: b, n: n, client: b.client}
 	prefix := fmt.Sprintf("/bench%d/", b.stageCount)
-	s.scratch = &measure.Scratch{Client: s.client, Prefix: prefix, TTL: 10 * time.Minute}
-	s.Cluster = measure.NewCluster(lease.Config{Endpoints: s.client.Endpoints(), Prefix: prefix}, b.ttl)
+	s.scratch = &benchmark.Scratch{Client: s.client, Prefix: prefix, TTL: 10 * time.Minute}
+	s.Cluster = benchmark.NewCluster(lease.Config{Endpoints: s.client.Endpoints(), Prefix: prefix}, b.ttl)
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	rows, err = p.inProcess(ctx, s)
@@ -65,7 +65,7 @@ func (s *inProcessStage) fill(ctx context.Context) error {
 
 // awaitBalance waits until the given number of nodes run all resources, and their shares differ by at most one.
 func (s *inProcessStage) awaitBalance(ctx context.Context, nodes int) error {
-	return s.Wait(ctx, func(now measure.Now) bool {
+	return s.Wait(ctx, func(now benchmark.Now) bool {
 		least, most, holders := s.n, 0, 0
 		for _, held := range now.Held {
 			if held > 0 {
@@ -240,7 +240,7 @@ func measureMoves(ctx context.Context, s *inProcessStage) ([]row, error) {
 		return nil, err
 	}
 	join, leave := joined-filled, s.Ever()-joined
-	gaps := measure.SpreadOf(s.Gaps(joined))
+	gaps := benchmark.SpreadOf(s.Gaps(joined))
 	if err := s.b.writeChart("balance", func() chart { return balanceChart(s.Since(0), began, leftAt) }); err != nil {
 		return nil, err
 	}

@@ -12,7 +12,6 @@ import (
 	"slices"
 
 	"github.com/drm-cluster/drm/internal/testing/builddir"
-	"github.com/drm-cluster/drm/internal/testing/fleet"
 )
 
 // installPeers builds the peers of the named parts, and returns their directory, which is kept for later runs. It first
@@ -30,7 +29,7 @@ func installPeers(ctx context.Context, names []string) (string, error) {
 			needed[peer] = true
 		}
 	}
-	root, err := fleet.Root()
+	root, err := builddir.Root()
 	if err != nil {
 		return "", err
 	}

@@ -14,7 +14,7 @@
 //
 // Some parts start "drm run" processes, whose websockets connect to a server in a separate process that records every
 // connection (package recorder). Other parts measure claims, plans and etcd with nodes in this process, whose runners
-// only wait (package measure). Each part gets a new etcd process, with fsync enabled.
+// only wait (package benchmark). Each part gets a new etcd process, with fsync enabled.
 //
 // The parts from fast to idle compare drm's CPU time with that of Benthos, River and a Node.js script, which are in the
 // module ./peers. Feeds and polls need node and npm, many-redis also redis-server, and hook-burst and idle need

@@ -17,7 +17,6 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/testing/fleet"
 	"github.com/drm-cluster/drm/resources/httppoll"
-	"github.com/drm-cluster/drm/resources/pull"
 )
 
 // largeList is a list in one format. In row, # stands for the row's number.
@@ -42,7 +41,7 @@ func (l largeList) build(size int) []byte {
 // measureLargePolls measures by how much a worker's memory grows while s.n polls, which start together and each have a
 // server of their own, deliver a list of the default max_body. The formats alternate.
 func measureLargePolls(ctx context.Context, s *stage) ([]row, error) {
-	maxBody, specs, finished := int(pull.Defaults().MaxBody), map[string]string{}, make([]atomic.Bool, s.n)
+	maxBody, specs, finished := 10<<20, map[string]string{}, make([]atomic.Bool, s.n)
 	for i := range s.n {
 		list := largeLists[i%len(largeLists)]
 		body := list.build(maxBody)

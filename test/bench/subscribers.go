@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/drm-cluster/drm/measure"
+	"github.com/drm-cluster/drm/internal/benchmark"
 )
 
 const (
@@ -39,7 +39,7 @@ func measureSubscriberLag(ctx context.Context, s *subscriberStage) (rows []row, 
 		if _, err := s.measureWarmTraffic(ctx, rate, seconds); err != nil {
 			return nil, err
 		}
-		lag := measure.SpreadOf(s.hosts.takeLags())
+		lag := benchmark.SpreadOf(s.hosts.takeLags())
 		rows = append(rows, valueRow(what+": lag, p99", s.n, lag.P99.Seconds()*1000, "ms"), valueRow("  p50", s.n, lag.P50.Seconds()*1000, "ms"))
 	}
 	return append(rows, valueRow("p99 lag beside broken subscribers / without them", s.n, rows[2].Value/rows[0].Value, "").atMost(1.5)), nil

@@ -16,11 +16,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/benchmark"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/fleet"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/measure"
-	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/resources/webhook"
 )
 
@@ -80,7 +79,7 @@ func (b *bench) newWebhookStage(n int) (h *webhookStage, err error) {
 	if err != nil {
 		return nil, err
 	}
-	h.load = &loader{store: store, publisher: events.NewPublisher(store)}
+	h.load = &loader{store: store, publisher: eventlog.NewPublisher(store)}
 	h.Fleet, err = fleet.New(fleet.Config{
 		Program: b.program, Dir: dir, Client: b.client, Prefix: prefix,
 		Flags: []string{"--ttl=" + b.ttl.String(), "--log-level=info"},
@@ -141,13 +140,13 @@ const (
 
 // measureDeliveries measures both connection modes, each with its own cluster and receiver.
 func measureDeliveries(ctx context.Context, h *webhookStage) ([]row, error) {
-	reuse, err := h.measureMode(ctx, post.Reuse)
+	reuse, err := h.measureMode(ctx, "reuse")
 	if err != nil {
 		return nil, err
 	}
 	h.Fleet.Close()
 	fresh, err := h.b.measureWebhooks(ctx, part{name: "fresh", webhooks: func(ctx context.Context, h *webhookStage) ([]row, error) {
-		return h.measureMode(ctx, post.Fresh)
+		return h.measureMode(ctx, "fresh")
 	}}, h.n)
 	return append(reuse, fresh...), err
 }
@@ -170,7 +169,7 @@ func (h *webhookStage) measureMode(ctx context.Context, mode string) ([]row, err
 	if err != nil {
 		return nil, err
 	}
-	lag := measure.SpreadOf(half.Lags)
+	lag := benchmark.SpreadOf(half.Lags)
 	return []row{
 		own, use,
 		secondsRow(fmt.Sprintf("  lag from publishing to the POST at half of that rate, %.0f events a second: p50", own.Value/2), h.n, lag.P50).atMostEarlier(),
@@ -388,7 +387,7 @@ func (h *webhookStage) resumeRows(all receiverStats, doubt, before int, claimed 
 			began = at
 		}
 	}
-	spread, took := measure.SpreadOf(late), all.Last.Sub(began)
+	spread, took := benchmark.SpreadOf(late), all.Last.Sub(began)
 	return []row{
 		secondsRow(fmt.Sprintf("kill -9 of a holder with %d undelivered events: from the claim to the first POST, longest", backlog), h.n, spread.Max).atMost(1),
 		secondsRow("  median", h.n, spread.P50),

@@ -18,13 +18,14 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/lease"
 )
 
 // loader publishes events of 1 KiB.
 type loader struct {
 	store     *lease.Store
-	publisher *events.Publisher
+	publisher *eventlog.Publisher
 	next      int // the number of the next event
 }
 

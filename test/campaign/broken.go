@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/builddir"
 )
 
 // brokenBuild is drm with one rule broken, and the check that must notice when some faults are made.
@@ -33,7 +33,7 @@ var synchronousLog = edit{
 // applyEdits returns the edited files. A text that is not found exactly once is an error, so that the edits follow the
 // code.
 func applyEdits(edits ...edit) ([]replacement, error) {
-	root, err := fleet.Root()
+	root, err := builddir.Root()
 	if err != nil {
 		return nil, err
 	}

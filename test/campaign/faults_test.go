@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/builddir"
 )
 
 var writeFlag = flag.Bool("campaign.write", false, "write docs/internals/faults.md")
@@ -27,7 +27,7 @@ func TestSlowDisksAreOptional(t *testing.T) {
 
 // docs/internals/faults.md matches the tables in this package.
 func TestFaultsAreDocumented(t *testing.T) {
-	root, err := fleet.Root()
+	root, err := builddir.Root()
 	if err != nil {
 		t.Fatal(err)
 	}

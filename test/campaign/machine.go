@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/testing/fleet"
+	"github.com/drm-cluster/drm/internal/testing/builddir"
 )
 
 // clockVariable names the file that holds a node's clock offset. The kernel has one wall clock, which time namespaces
@@ -29,7 +29,7 @@ type replacement struct{ path, text string }
 
 // steppableClock returns the files that link testdata/steppedclock into drm and the lock contender. It needs cgo.
 func steppableClock() ([]replacement, error) {
-	root, err := fleet.Root()
+	root, err := builddir.Root()
 	if err != nil {
 		return nil, err
 	}

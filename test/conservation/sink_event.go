@@ -10,11 +10,11 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 // eventMaxSize is the size limit of an event, in bytes.
-const eventMaxSize = events.MaxBytes
+const eventMaxSize = eventlog.MaxBytes
 
 const (
 	deadLetterTopic = "dead"

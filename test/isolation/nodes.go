@@ -18,7 +18,7 @@ import (
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/drmtest"
-	"github.com/drm-cluster/drm/internal/feed/httpx"
+	"github.com/drm-cluster/drm/internal/base/tcp"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/fleet"
 	"github.com/drm-cluster/drm/kinds"
@@ -63,7 +63,7 @@ func startProcesses(t *testing.T, program string) node {
 // startVirtualNode starts a node in the caller's synctest bubble. Only one may run at a time.
 func startVirtualNode(t *testing.T) node {
 	var listeners sync.Map // *bufconn.Listener by address
-	httpx.DialInMemory = func(ctx context.Context, addr string) (net.Conn, error) {
+	tcp.DialInMemory = func(ctx context.Context, addr string) (net.Conn, error) {
 		l, _ := listeners.Load(addr)
 		return l.(*bufconn.Listener).DialContext(ctx)
 	}

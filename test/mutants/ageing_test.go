@@ -4,7 +4,7 @@ package mutants
 var ageingMutants = []mutant{
 	{
 		rule: "A revocation deletes no accepted event.", broken: "a lease that publishers still choose is revoked",
-		edits: []edit{{"resources/trim/sweep.go", "retention.CountBucketsSince(id, now) >= openBuckets && ", ""}},
+		edits: []edit{{"resources/trim/sweep.go", "eventlog.CountBucketsSince(id, now) >= openBuckets && ", ""}},
 		in:    "resources/trim", test: "TestOnlyEmptyClosedLeasesAreRevoked", output: `there are the leases`,
 	},
 	{

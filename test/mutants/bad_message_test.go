@@ -4,28 +4,28 @@ package mutants
 var badMessageMutants = []mutant{
 	{
 		rule: "The messages behind a bad one have their own retries.", broken: "a bad message uses up the time of its batch",
-		edits: []edit{{"sink/search.go", "t.renewDeadline()", ""}},
-		in:    "sink", test: "TestShortOutageBesideBadMessages", output: `want all others`,
+		edits: []edit{{"resources/internal/sink/search.go", "t.renewDeadline()", ""}},
+		in:    "resources/internal/sink", test: "TestShortOutageBesideBadMessages", output: `want all others`,
 	},
 	{
 		rule: "A sink that has worked is offered every message.", broken: "a search has no last round",
-		edits: []edit{{"sink/search.go", "case t.hasWorked && !s.lastRound", "case false && !s.lastRound"}},
-		in:    "sink", test: "TestGoodMessageAmongBadOnes", output: `want 1 and`,
+		edits: []edit{{"resources/internal/sink/search.go", "case t.hasWorked && !s.lastRound", "case false && !s.lastRound"}},
+		in:    "resources/internal/sink", test: "TestGoodMessageAmongBadOnes", output: `want 1 and`,
 	},
 	{
 		rule: "A search backs off during an outage.", broken: "a search tries every message at once",
-		edits: []edit{{"sink/search.go", "next >= s.allowance || ", ""}},
-		in:    "sink", test: "TestSearchWaitsForTheSink", output: `want 999 in order`,
+		edits: []edit{{"resources/internal/sink/search.go", "next >= s.allowance || ", ""}},
+		in:    "resources/internal/sink", test: "TestSearchWaitsForTheSink", output: `want 999 in order`,
 	},
 	{
 		rule: "A search ends in bounded time.", broken: "a search waits for every timeout",
-		edits: []edit{{"sink/search.go", " || overtimeLeft <= 0", ""}},
-		in:    "sink", test: "TestSearchEnds", output: `want at most`,
+		edits: []edit{{"resources/internal/sink/search.go", " || overtimeLeft <= 0", ""}},
+		in:    "resources/internal/sink", test: "TestSearchEnds", output: `want at most`,
 	},
 	{
 		rule: "A rejected batch is split.", broken: "a rejected batch is bad as a whole",
-		edits: []edit{{"sink/retry.go", "case n > 1:", "case false:"}},
-		in:    "sink", test: "TestOnlyOffendingMessagesAreDropped", output: `taken were`,
+		edits: []edit{{"resources/internal/sink/retry.go", "case n > 1:", "case false:"}},
+		in:    "resources/internal/sink", test: "TestOnlyOffendingMessagesAreDropped", output: `taken were`,
 	},
 	{
 		rule: "A cursor waits for a sink that has never worked.", broken: "a new sink counts as working",

@@ -29,13 +29,13 @@ var busyMutants = []mutant{
 	},
 	{
 		rule: "An overloaded node opens few connections.", broken: "an attempt that is past its login goes on",
-		edits: []edit{{"internal/feed/pipeline/connector.go", "!isPaused && !cpu.IsOverloaded()", "!isPaused"}},
-		in:    "internal/feed/pipeline", test: "TestOverloadHoldsBackOnlyFirstAttempts", output: `want five first attempts`,
+		edits: []edit{{"resources/internal/pipeline/connector.go", "!isPaused && !cpu.IsOverloaded()", "!isPaused"}},
+		in:    "resources/internal/pipeline", test: "TestOverloadHoldsBackOnlyFirstAttempts", output: `want five first attempts`,
 	},
 	{
 		rule: "An overloaded node makes few first logins.", broken: "logins run ahead of the held connections",
-		edits: []edit{{"internal/feed/tokens/tokens.go", "|| !cpu.IsOverloaded() {", "|| cpu != nil {"}},
-		in:    "internal/feed/tokens", test: "TestOverloadHoldsFirstLoginsBack", output: `logins under overload`,
+		edits: []edit{{"resources/internal/tokens/tokens.go", "|| !cpu.IsOverloaded() {", "|| cpu != nil {"}},
+		in:    "resources/internal/tokens", test: "TestOverloadHoldsFirstLoginsBack", output: `logins under overload`,
 	},
 	{
 		rule: "A lack of CPU time is not blamed on etcd.", broken: "each timeout is an outage",
@@ -44,8 +44,8 @@ var busyMutants = []mutant{
 	},
 	{
 		rule: "A slow sink shows once the node has CPU time.", broken: "its error stays hidden",
-		edits: []edit{{"sink/outage.go", " || o.isHidden != b.waitsForCPU()", ""}},
-		in:    "sink", test: "TestLackOfCPUIsNotBlamedOnTheSink", output: `want the state sink_blocked`,
+		edits: []edit{{"resources/internal/sink/outage.go", " || o.isHidden != b.waitsForCPU()", ""}},
+		in:    "resources/internal/sink", test: "TestLackOfCPUIsNotBlamedOnTheSink", output: `want the state sink_blocked`,
 	},
 	{
 		rule: "An overloaded node keeps its connections.", broken: "a late pong counts as silence",
@@ -54,13 +54,13 @@ var busyMutants = []mutant{
 	},
 	{
 		rule: "Buffers share a budget.", broken: "only their specs limit them",
-		edits: []edit{{"sink/budget.go", "return charge == 0 ||", "return charge >= 0 ||"}},
-		in:    "sink", test: "TestLargestBuffersAreFullFirst", output: `want a use between`,
+		edits: []edit{{"resources/internal/sink/budget.go", "return charge == 0 ||", "return charge >= 0 ||"}},
+		in:    "resources/internal/sink", test: "TestLargestBuffersAreFullFirst", output: `want a use between`,
 	},
 	{
 		rule: "A feed whose sink works has room.", broken: "it gets only an equal share",
-		edits: []edit{{"sink/budget.go", "return footprint.Working", "return footprint.Blocked"}},
-		in:    "sink", test: "TestWorkingSinkDrawsOnTheReserve", output: `want no drop`,
+		edits: []edit{{"resources/internal/sink/budget.go", "return footprint.Working", "return footprint.Blocked"}},
+		in:    "resources/internal/sink", test: "TestWorkingSinkDrawsOnTheReserve", output: `want no drop`,
 	},
 	{
 		rule: "A message that waits for the sink is not kept parsed.", broken: "a websocket keeps its value",
@@ -74,7 +74,7 @@ var busyMutants = []mutant{
 	},
 	{
 		rule: "Rejected messages count against the budget.", broken: "probes ignore it",
-		edits: []edit{{"sink/rejection.go", " && d.canAffordSuspects()", ""}},
-		in:    "sink", test: "TestRejectedMessagesCountAgainstTheBudget", output: `want at most 20`,
+		edits: []edit{{"resources/internal/sink/rejection.go", " && d.canAffordSuspects()", ""}},
+		in:    "resources/internal/sink", test: "TestRejectedMessagesCountAgainstTheBudget", output: `want at most 20`,
 	},
 }

@@ -9,7 +9,7 @@ var dialMutants = []mutant{
 	},
 	{
 		rule: "A request is sent at most once.", broken: "a stream that GOAWAY has accepted is repeated with HTTP/1.1",
-		edits: []edit{{"resources/post/downgrade.go", "refused = reset.Code ==", "refused = goAway || reset.Code =="}},
+		edits: []edit{{"resources/internal/httpclient/downgrade.go", "refused = reset.Code ==", "refused = goAway || reset.Code =="}},
 		in:    "resources/webhook", test: "TestHTTP1Required", output: `want 3`,
 	},
 }

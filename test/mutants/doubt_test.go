@@ -19,7 +19,7 @@ var doubtMutants = []mutant{
 	},
 	{
 		rule: "No receiver can keep an intent slot.", broken: "an intent slot lasts until the response",
-		edits: []edit{{"resources/post/exchange.go", "WroteHeaders: x.noteHeaders, ", ""}},
+		edits: []edit{{"resources/internal/httpclient/exchange.go", "WroteHeaders: x.noteHeaders, ", ""}},
 		in:    "resources/webhook", test: "TestSlotIsReleasedByTheWrite", output: `still has its slot`,
 	},
 	{

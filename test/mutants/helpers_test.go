@@ -1,6 +1,6 @@
 package mutants
 
-// helpersMutants break the rules of internal/node/logs, internal/feed/secrets and internal/base.
+// helpersMutants break the rules of internal/node/logs, internal/specs/secrets and internal/base.
 var helpersMutants = []mutant{
 	{
 		rule: "A line that is too long is not kept.", broken: "an oversized line is buffered to its end",
@@ -19,7 +19,7 @@ var helpersMutants = []mutant{
 	},
 	{
 		rule: "A secret that a server repeats is not shown.", broken: "the text of servers is left as it is",
-		edits: []edit{{"internal/feed/secrets/secrets.go", "	return last.hidden", "	return text"}},
+		edits: []edit{{"internal/specs/secrets/secrets.go", "	return last.hidden", "	return text"}},
 		in:    "cmd/drm", test: "TestNoOutputShowsAnEchoedSecret", output: `the log shows a secret`,
 	},
 	{

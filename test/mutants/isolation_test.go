@@ -29,13 +29,13 @@ var isolationMutants = []mutant{
 	},
 	{
 		rule: "A 429 concerns its account.", broken: "all resources are one account",
-		edits: []edit{{"internal/feed/secrets/account.go", "return *s.credentials", "return \"\""}},
+		edits: []edit{{"internal/specs/secrets/account.go", "return *s.credentials", "return \"\""}},
 		in:    "test/isolation", test: "TestVirtualTime/throttled-websockets", output: `want no failure`,
 	},
 	{
 		rule: "A limit on the address is not hammered.", broken: "a host is never paused",
 		edits: []edit{{"internal/base/limit/cooldowns.go", "refusalsToPause = 3", "refusalsToPause = 1e6"}},
-		in:    "internal/feed/pipeline", test: "TestRefusalsInARowPauseTheHost", output: `at first: want`,
+		in:    "resources/internal/pipeline", test: "TestRefusalsInARowPauseTheHost", output: `at first: want`,
 	},
 	{
 		rule: "A blocked sink holds back only its own responses.", broken: "all sinks are one",

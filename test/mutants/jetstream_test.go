@@ -4,13 +4,13 @@ package mutants
 var jetStreamMutants = []mutant{
 	{
 		rule: "A stream that has kept its messages is not sent again.", broken: "a new time of creation means a new stream",
-		edits: []edit{{"resources/natslog/identity.go", "return state.FirstTime.After(seen.LastTime), nil", "return true, nil"}},
-		in:    "resources/natslog", test: "TestStreamIsIdentifiedByItsMessages", output: `was recreated`,
+		edits: []edit{{"resources/internal/natslog/identity.go", "return state.FirstTime.After(seen.LastTime), nil", "return true, nil"}},
+		in:    "resources/internal/natslog", test: "TestStreamIsIdentifiedByItsMessages", output: `was recreated`,
 	},
 	{
 		rule: "Expired messages of a reader's subjects are reported.", broken: "a reader pulls without a look at the stream's start",
-		edits: []edit{{"resources/natslog/survey.go", "if info != nil {", "if info != nil && err != nil {"}},
-		in:    "resources/natslog", test: "TestLossBetweenPullsIsReported", output: `want one loss`,
+		edits: []edit{{"resources/internal/natslog/survey.go", "if info != nil {", "if info != nil && err != nil {"}},
+		in:    "resources/internal/natslog", test: "TestLossBetweenPullsIsReported", output: `want one loss`,
 	},
 	{
 		rule: "The only copy of a dead letter is not acknowledged.", broken: "a dead letter is acknowledged like any settled event",

@@ -24,12 +24,12 @@ var libraryMutants = []mutant{
 	},
 	{
 		rule: "What needs etcd says so in drmtest.", broken: "a webhook panics",
-		edits: []edit{{"kinds/kinds.go", "if env.Etcd == nil {", "if false {"}},
+		edits: []edit{{"resources/extension.go", "if env.Etcd == nil {", "if false {"}},
 		in:    "kinds", test: "TestKindsThatNeedEtcdSaySoInMemory", output: `nil pointer`,
 	},
 	{
 		rule: "What needs etcd says so in drmtest.", broken: "reading a topic panics",
-		edits: []edit{{"internal/node/http.go", "if n.etcd == nil {\n\t\treturn events.", "if false {\n\t\treturn events."}},
+		edits: []edit{{"internal/node/http.go", "if n.etcd == nil {\n\t\treturn eventlog.", "if false {\n\t\treturn eventlog."}},
 		in:    "drmtest", test: "TestReadingATopicOverHTTPNeedsEtcd", output: `nil pointer`,
 	},
 	{
@@ -39,7 +39,7 @@ var libraryMutants = []mutant{
 	},
 	{
 		rule: "Publish ends when its store is closed.", broken: "it retries until its context ends",
-		edits: []edit{{"events/publish.go", " errors.Is(err, lease.ErrClosed),", ""}},
+		edits: []edit{{"internal/eventlog/publish.go", " errors.Is(err, lease.ErrClosed),", ""}},
 		in:    "drmtest", test: "TestPublishWaitsForTheStore", output: `want ErrClosed`,
 	},
 	{

@@ -1,15 +1,15 @@
 package mutants
 
-// metricsMutants break the rules of internal/node/metrics and internal/feed/rates.
+// metricsMutants break the rules of metrics and metrics/rates.
 var metricsMutants = []mutant{
 	{
 		rule: "A tail is bounded.", broken: "a tap keeps any number of bytes",
-		edits: []edit{{"internal/feed/rates/tap.go", " || t.bytes >= maxTapBytes", ""}},
-		in:    "internal/feed/rates", test: "TestTapIsBounded", output: `want 8 kept`,
+		edits: []edit{{"metrics/rates/tap.go", " || t.bytes >= maxTapBytes", ""}},
+		in:    "metrics/rates", test: "TestTapIsBounded", output: `want 8 kept`,
 	},
 	{
 		rule: "A stale view is reported.", broken: "a stale node exports cluster gauges",
-		edits: []edit{{"internal/node/metrics/stats.go", "if s.Stale != nil { //", "if false { //"}},
+		edits: []edit{{"metrics/stats.go", "if s.Stale != nil { //", "if false { //"}},
 		test:  "TestGaugesOfAStaleView", output: `is exported`, in: "metrics",
 	},
 	{
@@ -19,7 +19,7 @@ var metricsMutants = []mutant{
 	},
 	{
 		rule: "A node that is closed exports no metrics.", broken: "a closed node keeps exporting metrics",
-		edits: []edit{{"internal/node/metrics/export.go", "		e.from.Store(nil)\n", ""}},
+		edits: []edit{{"metrics/export.go", "		e.from.Store(nil)\n", ""}},
 		test:  "TestNodesShareARegisterer", output: `nodes are gathered`, in: "test/library",
 	},
 }

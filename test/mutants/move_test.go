@@ -4,33 +4,33 @@ package mutants
 var moveMutants = []mutant{
 	{
 		rule: "An optional move discards no message.", broken: "every blocked feed may move",
-		edits: []edit{{"sink/move.go", "case b.mayDiscard(backlog):", "case true:"}},
-		in:    "internal/feed/pipeline", test: "TestWhichFeedsMayMove", output: `want the verdict`,
+		edits: []edit{{"resources/internal/sink/move.go", "case b.mayDiscard(backlog):", "case true:"}},
+		in:    "resources/internal/pipeline", test: "TestWhichFeedsMayMove", output: `want the verdict`,
 	},
 	{
 		rule: "A busy feed moves only after a test of its sink.", broken: "a sink without an error counts as working",
-		edits: []edit{{"sink/move.go", "b.testSink(backlog):", "true:"}},
-		in:    "internal/feed/pipeline", test: "TestWhichFeedsMayMove", output: `want the verdict`,
+		edits: []edit{{"resources/internal/sink/move.go", "b.testSink(backlog):", "true:"}},
+		in:    "resources/internal/pipeline", test: "TestWhichFeedsMayMove", output: `want the verdict`,
 	},
 	{
 		rule: "A slow feed moves only if its flush can end.", broken: "any backlog may move",
-		edits: []edit{{"sink/move.go", "stall.MaxFlush.Seconds()*3/4", "1e9"}},
-		in:    "internal/feed/pipeline", test: "TestAFeedWithASlowSinkMoves", output: `70 s: want`,
+		edits: []edit{{"resources/internal/sink/move.go", "stall.MaxFlush.Seconds()*3/4", "1e9"}},
+		in:    "resources/internal/pipeline", test: "TestAFeedWithASlowSinkMoves", output: `70 s: want`,
 	},
 	{
 		rule: "A reconnect costs no buffer.", broken: "a feed may move as soon as its connection ends",
-		edits: []edit{{"sink/outage.go", " && time.Since(o.disconnectedAt) >= stall.TrialAfter", ""}},
-		in:    "internal/feed/pipeline", test: "TestAFeedThatIsCutOffMoves", output: `reconnect: want`,
+		edits: []edit{{"resources/internal/sink/outage.go", " && time.Since(o.disconnectedAt) >= stall.TrialAfter", ""}},
+		in:    "resources/internal/pipeline", test: "TestAFeedThatIsCutOffMoves", output: `reconnect: want`,
 	},
 	{
 		rule: "A backlog in a connection counts as buffered.", broken: "a stream moves as soon as its sink is repaired",
-		edits: []edit{{"sink/move.go", "case backlog.Unread:", "case false:"}},
-		in:    "internal/feed/pipeline", test: "TestAFeedStaysAfterARepair", output: `want a move after`,
+		edits: []edit{{"resources/internal/sink/move.go", "case backlog.Unread:", "case false:"}},
+		in:    "resources/internal/pipeline", test: "TestAFeedStaysAfterARepair", output: `want a move after`,
 	},
 	{
 		rule: "An optional move waits for the buffer.", broken: "an optional move has the flush of a drain",
-		edits: []edit{{"sink/buffer.go", "b.flushForMove()", ""}},
-		in:    "internal/feed/pipeline", test: "TestABusyFeedMovesWithoutALoss", output: `want all`,
+		edits: []edit{{"resources/internal/sink/buffer.go", "b.flushForMove()", ""}},
+		in:    "resources/internal/pipeline", test: "TestABusyFeedMovesWithoutALoss", output: `want all`,
 	},
 	{
 		rule: "A queued move asks its run again.", broken: "a move begins whatever the run says",

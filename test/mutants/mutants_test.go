@@ -155,7 +155,9 @@ func (m mutant) testDir() string { return cmp.Or(m.in, "cluster") }
 // breaksEgressGuard reports whether a mutant breaks the guard that limits where specs may connect. Such a mutant runs
 // only without a network, so that a mistake in its tests can't reach another machine.
 func (m mutant) breaksEgressGuard() bool {
-	return slices.ContainsFunc(m.edits, func(e edit) bool { return e.file == "resources/egress_guard.go" || e.file == "kinds/etcd_addresses.go" })
+	return slices.ContainsFunc(m.edits, func(e edit) bool {
+		return e.file == "resources/internal/egress/guard.go" || e.file == "resources/etcd_addresses.go"
+	})
 }
 
 // build compiles a mutant's tests with an overlay.

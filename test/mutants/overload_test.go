@@ -49,23 +49,23 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "connect_limit holds after a stall.", broken: "delayed attempts are not spread again",
-		edits: []edit{{"internal/feed/pipeline/attempt.go", "if err != nil || a.Limit.Rate ==", "if true || a.Limit.Rate =="}},
-		in:    "internal/feed/pipeline", test: "TestConnectLimitHoldsAfterAStall", output: `attempts in a second`,
+		edits: []edit{{"resources/internal/pipeline/attempt.go", "if err != nil || a.Limit.Rate ==", "if true || a.Limit.Rate =="}},
+		in:    "resources/internal/pipeline", test: "TestConnectLimitHoldsAfterAStall", output: `attempts in a second`,
 	},
 	{
 		rule: "Background refreshes go last.", broken: "a background refresh goes first",
-		edits: []edit{{"internal/feed/tokens/tokens.go", "Deferred: inBackground}", "Deferred: !inBackground}"}},
-		in:    "internal/feed/tokens", test: "TestLoginsTakeTurns", output: `before the background refreshes`,
+		edits: []edit{{"resources/internal/tokens/tokens.go", "Deferred: inBackground}", "Deferred: !inBackground}"}},
+		in:    "resources/internal/tokens", test: "TestLoginsTakeTurns", output: `before the background refreshes`,
 	},
 	{
 		rule: "Token records are stored first.", broken: "a token record waits behind cursors",
-		edits: []edit{{"state/tokens.go", "p.replaceKey(ctx, rankTokens,", "p.replaceKey(ctx, rankRegular,"}},
-		in:    "state", test: "TestTokensGoFirst", output: `want the token stored`,
+		edits: []edit{{"internal/state/tokens.go", "p.replaceKey(ctx, rankTokens,", "p.replaceKey(ctx, rankRegular,"}},
+		in:    "internal/state", test: "TestTokensGoFirst", output: `want the token stored`,
 	},
 	{
 		rule: "Cursor writes share requests.", broken: "a lazy write is sent at once",
-		edits: []edit{{"state/page.go", "w.rank = rankLazy", "w.rank = rankRegular"}},
-		in:    "state", test: "TestWritesShareRequests", output: `lazy: want at most`,
+		edits: []edit{{"internal/state/page.go", "w.rank = rankLazy", "w.rank = rankRegular"}},
+		in:    "internal/state", test: "TestWritesShareRequests", output: `lazy: want at most`,
 	},
 	{
 		rule: "A read doesn't time out in a queue that moves.", broken: "a read's timeout counts from its arrival",
@@ -84,8 +84,8 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "A refresh's wait for the CPU is not its caller's time.", broken: "a refresh forgets its caller's timeout",
-		edits: []edit{{"internal/feed/tokens/tokens.go", "limit.Inherit(c.held, caller)", "c.held"}},
-		in:    "internal/feed/tokens", test: "TestARefreshPausesItsCallersTimeout", output: `want a token after the wait`,
+		edits: []edit{{"resources/internal/tokens/tokens.go", "limit.Inherit(c.held, caller)", "c.held"}},
+		in:    "resources/internal/tokens", test: "TestARefreshPausesItsCallersTimeout", output: `want a token after the wait`,
 	},
 	{
 		rule: "Renewals never wait behind starts.", broken: "starts pass the CPU among themselves",
@@ -124,18 +124,18 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "Notices don't fill etcd's queue.", broken: "each notice has its own request",
-		edits: []edit{{"internal/feed/notice/batch.go", "maxBatchesInFlight = 256, 1", "maxBatchesInFlight = 256, 1000"}},
-		in:    "internal/feed/notice", test: "TestConcurrentNoticesShareRequests", output: `one sorted batch at a time`,
+		edits: []edit{{"resources/internal/notice/batch.go", "maxBatchesInFlight = 256, 1", "maxBatchesInFlight = 256, 1000"}},
+		in:    "resources/internal/notice", test: "TestConcurrentNoticesShareRequests", output: `one sorted batch at a time`,
 	},
 	{
 		rule: "A slow etcd gets fewer writes at a time.", broken: "four requests stay in flight",
-		edits: []edit{{"state/batcher.go", "d.inFlight+d.withheld < maxInFlight", "d.inFlight < maxInFlight"}},
-		in:    "state", test: "TestASlowStoreGetsOneRequestAtATime", output: `want one request in flight`,
+		edits: []edit{{"internal/state/batcher.go", "d.inFlight+d.withheld < maxInFlight", "d.inFlight < maxInFlight"}},
+		in:    "internal/state", test: "TestASlowStoreGetsOneRequestAtATime", output: `want one request in flight`,
 	},
 	{
 		rule: "Logins leave room for other writes.", broken: "probes fill each request",
-		edits: []edit{{"state/batcher.go", "maxProbes = maxOps / 3", "maxProbes = maxOps"}},
-		in:    "state", test: "TestProbesLeaveRoomForOtherWrites", output: `want the cursor stored`,
+		edits: []edit{{"internal/state/batcher.go", "maxProbes = maxOps / 3", "maxProbes = maxOps"}},
+		in:    "internal/state", test: "TestProbesLeaveRoomForOtherWrites", output: `want the cursor stored`,
 	},
 	{
 		rule: "Waits for a slow etcd don't add to its load.", broken: "every wait is recorded",
@@ -160,8 +160,8 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "A slow sink is no failure.", broken: "each report of a slow sink counts as a failed retry",
-		edits: []edit{{"internal/feed/notice/watcher.go", "isSlow := errors.Is(err, limit.ErrSlow)", "isSlow := errors.Is(nil, limit.ErrSlow)"}},
-		in:    "internal/feed/notice", test: "TestNotices", output: `slow_sink`,
+		edits: []edit{{"resources/internal/notice/watcher.go", "isSlow := errors.Is(err, limit.ErrSlow)", "isSlow := errors.Is(nil, limit.ErrSlow)"}},
+		in:    "resources/internal/notice", test: "TestNotices", output: `slow_sink`,
 	},
 	{
 		rule: "A resource that waits says so.", broken: "a long wait is not recorded",
@@ -170,8 +170,8 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "One caller can't fill a host's window.", broken: "no slots are kept for other callers",
-		edits: []edit{{"resources/post/limiter.go", "size - size/4 - c.used", "size - c.used"}},
-		in:    "resources/post", test: "TestOneCallerDoesNotFillTheWindow", output: `want a slot`,
+		edits: []edit{{"resources/internal/httpclient/limiter.go", "size - size/4 - c.used", "size - c.used"}},
+		in:    "resources/internal/httpclient", test: "TestOneCallerDoesNotFillTheWindow", output: `want a slot`,
 	},
 	{
 		rule: "A poll writes little for one new item.", broken: "a segment is rewritten until it is full",
@@ -185,7 +185,7 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "A new secret is hidden in a repeated text.", broken: "the last result is reused for ever",
-		edits: []edit{{"internal/feed/secrets/secrets.go", "\th.changes.Add(1)\n", ""}},
-		in:    "internal/feed/secrets", test: "TestSetHidesARepeatedText", output: `want the token hidden`,
+		edits: []edit{{"internal/specs/secrets/secrets.go", "\th.changes.Add(1)\n", ""}},
+		in:    "internal/specs/secrets", test: "TestSetHidesARepeatedText", output: `want the token hidden`,
 	},
 }

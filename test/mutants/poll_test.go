@@ -37,8 +37,8 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "Different events of a stream get different ids.", broken: "a repeated id passes for a replay",
-		edits: []edit{{"internal/feed/stream/event.go", "if !rising && slices", "if false && slices"}},
-		in:    "internal/feed/stream", test: "TestMessageIDsAndGaps", output: `one device`,
+		edits: []edit{{"resources/internal/stream/event.go", "if !rising && slices", "if false && slices"}},
+		in:    "resources/internal/stream", test: "TestMessageIDsAndGaps", output: `one device`,
 	},
 	{
 		rule: "A poll's results are recorded only after the sink has accepted them.", broken: "the record is written first",
@@ -55,7 +55,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A signed request has the time at which it is sent.", broken: "a signature has the time of the poll's start",
-		edits: []edit{{"internal/feed/paging/request.go", "values.Time = time.Now()", "_ = time.Now()"}},
+		edits: []edit{{"resources/internal/paging/request.go", "values.Time = time.Now()", "_ = time.Now()"}},
 		in:    "resources/httppoll", test: "TestEachPageIsSigned", output: `did not increase`,
 	},
 	{
@@ -65,12 +65,12 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "An error shows nothing that is computed from a secret.", broken: "a signature in a header is not recorded",
-		edits: []edit{{"internal/feed/placeholder/filler.go", "return []string{text}", "return nil"}},
-		in:    "internal/feed/placeholder", test: "TestSignaturesAreHidden", output: `want it masked`,
+		edits: []edit{{"resources/internal/placeholder/filler.go", "return []string{text}", "return nil"}},
+		in:    "resources/internal/placeholder", test: "TestSignaturesAreHidden", output: `want it masked`,
 	},
 	{
 		rule: "A poll goes through each page once.", broken: "a link back is followed",
-		edits: []edit{{"internal/feed/paging/pager.go", "case seenAt > 0 && seenAt <= pg.Number, isRepeat:", "case isRepeat:"}},
+		edits: []edit{{"resources/internal/paging/pager.go", "case seenAt > 0 && seenAt <= pg.Number, isRepeat:", "case isRepeat:"}},
 		in:    "resources/httppoll", test: "TestPages", output: `link in circles`,
 	},
 	{
@@ -95,8 +95,8 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A job runs once at each of its times, whoever holds it.", broken: "the record's whole seconds are taken as they are",
-		edits: []edit{{"resources/pull/schedule.go", "s.nextTick(last.Add(time.Second))", "s.nextTick(last)"}},
-		in:    "resources/pull", test: "TestFirst", output: `polled at its time, to the second`,
+		edits: []edit{{"resources/internal/polling/schedule.go", "s.nextTick(last.Add(time.Second))", "s.nextTick(last)"}},
+		in:    "resources/internal/polling", test: "TestFirst", output: `polled at its time, to the second`,
 	},
 	{
 		rule: "An item of the previous list stays in the dedupe window.", broken: "a listed item is evicted early",
@@ -105,8 +105,8 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "The poll time depends on the name of the resource.", broken: "the poll time depends on the start of the run",
-		edits: []edit{{"resources/pull/schedule.go", "p.phase = time.Duration(name % uint64(interval))", "p.phase = time.Duration(now.UnixNano()) % interval"}},
-		in:    "resources/pull", test: "TestPhaseIsSpreadAndStays", output: `after it moved|χ²`,
+		edits: []edit{{"resources/internal/polling/schedule.go", "p.phase = time.Duration(name % uint64(interval))", "p.phase = time.Duration(now.UnixNano()) % interval"}},
+		in:    "resources/internal/polling", test: "TestPhaseIsSpreadAndStays", output: `after it moved|χ²`,
 	},
 	{
 		rule: "A source never changes a resource that it does not own.", broken: "a source owns resources that a user has changed",
@@ -130,8 +130,8 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "Event ids without an order are no evidence of a resume.", broken: "any id resumes",
-		edits: []edit{{"internal/feed/stream/event.go", "jumped = !ids.ObserveResume(i.last, e.ID) && !(opaque && i.refuses)", "jumped = !ids.ObserveResume(i.last, e.ID) && !opaque"}},
-		in:    "internal/feed/stream", test: "TestMessageIDsAndGaps", output: `one random id`,
+		edits: []edit{{"resources/internal/stream/event.go", "jumped = !ids.ObserveResume(i.last, e.ID) && !(opaque && i.refuses)", "jumped = !ids.ObserveResume(i.last, e.ID) && !opaque"}},
+		in:    "resources/internal/stream", test: "TestMessageIDsAndGaps", output: `one random id`,
 	},
 	{
 		rule: "Another account never inherits a position.", broken: "a position passes to another account",
@@ -140,7 +140,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A feed that is pruned and put back reports a gap if it can't replay.", broken: "a pruned feed counts as new",
-		edits: []edit{{"internal/feed/pipeline/gap.go", "origin.Pruned != 0", "origin.Pruned < 0"}},
+		edits: []edit{{"resources/internal/pipeline/gap.go", "origin.Pruned != 0", "origin.Pruned < 0"}},
 		in:    "kinds", test: "TestFeedsThatArePutBack", output: `pruned: got`,
 	},
 	{
@@ -210,7 +210,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "Large responses take turns.", broken: "a response needs no reservation",
-		edits: []edit{{"resources/pull/body.go", "x.stream.Memory != nil {", "false {"}},
+		edits: []edit{{"resources/internal/polling/body.go", "x.stream.Memory != nil {", "false {"}},
 		in:    "resources/httppoll", test: "TestLargeBodyWaitsForMemory", output: `want "waiting"`,
 	},
 	{
@@ -225,7 +225,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "No cursor passes the pages behind an error with the status 200.", broken: "every empty page ends a list",
-		edits: []edit{{"internal/feed/paging/end.go", "if pg.Number == 1 ||", "if pg.Number >= 1 ||"}},
+		edits: []edit{{"resources/internal/paging/end.go", "if pg.Number == 1 ||", "if pg.Number >= 1 ||"}},
 		in:    "resources/httppoll", test: "TestErrorIsNoLastPage", output: `the cursor "moved"`,
 	},
 }

@@ -4,8 +4,8 @@ package mutants
 var readingMutants = []mutant{
 	{
 		rule: "A retry is smaller than the read that failed.", broken: "a failed read leaves the window as it is",
-		edits: []edit{{"events/fetch.go", "min(w.size, f.load/2)", "max(w.size, f.load/2)"}},
-		in:    "events", test: "TestReadsKeepToTheWindowAndARetryIsSmaller", output: `a read has`,
+		edits: []edit{{"internal/eventlog/fetch.go", "min(w.size, f.load/2)", "max(w.size, f.load/2)"}},
+		in:    "internal/eventlog", test: "TestReadsKeepToTheWindowAndARetryIsSmaller", output: `a read has`,
 	},
 	{
 		rule: "An edit of the filter sends nothing that was skipped.", broken: "a lazy cursor counts as exact",

@@ -1,6 +1,6 @@
 package mutants
 
-// redisMutants break the rules of resources/redis, resources/redisconn and the redis sink.
+// redisMutants break the rules of resources/redis, resources/internal/redisconn and the redis sink.
 var redisMutants = []mutant{
 	{
 		rule: "A full server loses no element of a list.", broken: "elements are removed by position",
@@ -9,7 +9,7 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "Nothing is requeued after the trust deadline.", broken: "trust is not asked about",
-		edits: []edit{{"resources/redis/list.go", "if err := resources.Cause(r.claim.Held); err != nil {", "if err := error(nil); err != nil {"}},
+		edits: []edit{{"resources/redis/list.go", "if err := fence.Cause(r.claim.Held); err != nil {", "if err := error(nil); err != nil {"}},
 		in:    "resources/redis", test: "TestListAfterAnEnd", output: `a holder whose trust was over left`,
 	},
 	{
@@ -67,38 +67,38 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "Lengths that a redis server announces are checked before allocation.", broken: "arrays may have any number of elements",
-		edits: []edit{{"resources/redisconn/limits.go", " || n > int64(maxElements-c.elements)", ""}},
-		in:    "resources/redisconn", test: "TestWireRefuses", output: `want elements`,
+		edits: []edit{{"resources/internal/redisconn/limits.go", " || n > int64(maxElements-c.elements)", ""}},
+		in:    "resources/internal/redisconn", test: "TestWireRefuses", output: `want elements`,
 	},
 	{
 		rule: "No error contains a password.", broken: "the server's error is reported in full",
-		edits: []edit{{"resources/redisconn/dial.go", "&ReplyError{Code: code, login: true", "&ReplyError{Code: code, Text: err.Error(), login: true"}},
-		in:    "resources/redisconn", test: "TestPasswordIsNotRepeated", output: `beginning with: 'hush'`,
+		edits: []edit{{"resources/internal/redisconn/dial.go", "&ReplyError{Code: code, login: true", "&ReplyError{Code: code, Text: err.Error(), login: true"}},
+		in:    "resources/internal/redisconn", test: "TestPasswordIsNotRepeated", output: `beginning with: 'hush'`,
 	},
 	{
 		rule: "A connection leaves a master that the sentinels have replaced.", broken: "the connection stays open",
-		edits: []edit{{"resources/redisconn/sentinel.go", "func() { _ = conn.wire.Close() }", "func() {}"}},
+		edits: []edit{{"resources/internal/redisconn/sentinel.go", "func() { _ = conn.wire.Close() }", "func() {}"}},
 		in:    "resources/redis", test: "TestPlannedFailover", output: `never backing_off|no event|with error`,
 	},
 	{
 		rule: "A lagging sentinel does not lead to the old master.", broken: "every sentinel counts alike",
-		edits: []edit{{"resources/redisconn/sentinel_watcher.go", "cmp.Or(first, second) < 0", "cmp.Or(first, second) < -1"}},
-		in:    "resources/redisconn", test: "TestConfirmMaster", output: `the old master was confirmed`,
+		edits: []edit{{"resources/internal/redisconn/sentinel_watcher.go", "cmp.Or(first, second) < 0", "cmp.Or(first, second) < -1"}},
+		in:    "resources/internal/redisconn", test: "TestConfirmMaster", output: `the old master was confirmed`,
 	},
 	{
 		rule: "A master is not confirmed while a replica is being promoted.", broken: "the promotion is not awaited",
-		edits: []edit{{"resources/redisconn/sentinel.go", "c.tenure.ctx.Err() != nil || !w.isPromoting()", "true"}},
-		in:    "resources/redisconn", test: "TestConfirmMaster", output: `the old master was confirmed`,
+		edits: []edit{{"resources/internal/redisconn/sentinel.go", "c.tenure.ctx.Err() != nil || !w.isPromoting()", "true"}},
+		in:    "resources/internal/redisconn", test: "TestConfirmMaster", output: `the old master was confirmed`,
 	},
 	{
 		rule: "A master is confirmed only after every connected sentinel has answered.", broken: "a slow sentinel is skipped",
-		edits: []edit{{"resources/redisconn/sentinel.go", "w.askConnectedSentinels(ctx)", "w.askSentinels(ctx, time.Now())"}},
-		in:    "resources/redisconn", test: "TestConfirmationAwaitsASlowSentinel", output: `before the leader had answered`,
+		edits: []edit{{"resources/internal/redisconn/sentinel.go", "w.askConnectedSentinels(ctx)", "w.askSentinels(ctx, time.Now())"}},
+		in:    "resources/internal/redisconn", test: "TestConfirmationAwaitsASlowSentinel", output: `before the leader had answered`,
 	},
 	{
 		rule: "The sink repeats a batch that it wrote to a replaced master.", broken: "the sentinels are not asked",
-		edits: []edit{{"sink/redis.go", "if len(failed) < len(writes) {", "if len(failed) < 0 {"}},
-		in:    "sink", test: "TestRedisPlannedFailover", output: `the new master has`,
+		edits: []edit{{"resources/internal/sink/redis.go", "if len(failed) < len(writes) {", "if len(failed) < 0 {"}},
+		in:    "resources/internal/sink", test: "TestRedisPlannedFailover", output: `the new master has`,
 	},
 	{
 		rule: "A gap covers what was published to a new master before drm learned of it.", broken: "the gap begins at the old master's last pong",
@@ -107,8 +107,8 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "A cluster stays usable without the member in url.", broken: "the members are not remembered",
-		edits: []edit{{"resources/redisconn/cluster.go", "w.members = members", "_ = members"}},
-		in:    "resources/redisconn", test: "TestDialFallsBackToAnotherMember", output: `connected to the frozen member`,
+		edits: []edit{{"resources/internal/redisconn/cluster.go", "w.members = members", "_ = members"}},
+		in:    "resources/internal/redisconn", test: "TestDialFallsBackToAnotherMember", output: `connected to the frozen member`,
 	},
 	{
 		rule: "Key events come from every master, and other messages arrive once.", broken: "every subscription takes every message",
@@ -127,17 +127,17 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "A sink without MULTI writes each message once.", broken: "commands that ran count as failed",
-		edits: []edit{{"sink/redis.go", "\t\tt.noTx = isForbidden(err)\n\t\treturn results", "\t\treturn slices.Repeat([]any{err}, len(results))"}},
-		in:    "sink", test: "TestRedisWithoutTransactions", output: `an attempt on the stream failed`,
+		edits: []edit{{"resources/internal/sink/redis.go", "\t\tt.noTx = isForbidden(err)\n\t\treturn results", "\t\treturn slices.Repeat([]any{err}, len(results))"}},
+		in:    "resources/internal/sink", test: "TestRedisWithoutTransactions", output: `an attempt on the stream failed`,
 	},
 	{
 		rule: "A sink without MULTI repeats only what was refused.", broken: "the whole batch is repeated",
-		edits: []edit{{"sink/redis.go", "if len(left) == len(batch) {", "if len(left) > 0 {"}},
-		in:    "sink", test: "TestRedisResumesABatch", output: `want each message once`,
+		edits: []edit{{"resources/internal/sink/redis.go", "if len(left) == len(batch) {", "if len(left) > 0 {"}},
+		in:    "resources/internal/sink", test: "TestRedisResumesABatch", output: `want each message once`,
 	},
 	{
 		rule: "The stream entry of a gap is marked.", broken: "the field is missing",
-		edits: []edit{{"sink/redis.go", "add = append(add, \"gap\", \"true\")", "_ = add"}},
-		in:    "sink", test: "TestRedisMarksGaps", output: `the field gap is`,
+		edits: []edit{{"resources/internal/sink/redis.go", "add = append(add, \"gap\", \"true\")", "_ = add"}},
+		in:    "resources/internal/sink", test: "TestRedisMarksGaps", output: `the field gap is`,
 	},
 }

@@ -4,12 +4,12 @@ package mutants
 var sampleMutants = []mutant{
 	{
 		rule: "The report of a sample shows no secret.", broken: "secrets that the sample quotes are not masked",
-		edits: []edit{{"internal/feed/sample/sample.go", "r.hideSecrets(s)", "_ = s"}},
+		edits: []edit{{"resources/internal/sample/sample.go", "r.hideSecrets(s)", "_ = s"}},
 		in:    "cmd/drm", test: "TestSampleKinds", output: `and no "hunter"`,
 	},
 	{
 		rule: "A sample fails if an expression loses a message.", broken: "losses are not reported",
-		edits: []edit{{"internal/feed/pipeline/status.go", "f.observer.Fail(cause)", "_ = cause"}},
+		edits: []edit{{"resources/internal/pipeline/status.go", "f.observer.Fail(cause)", "_ = cause"}},
 		in:    "cmd/drm", test: "TestSampleKinds", output: `want exit code 1`,
 	},
 	{

@@ -49,7 +49,7 @@ var scheduleMutants = []mutant{
 	},
 	{
 		rule: "A run that drm has stopped is no success.", broken: "exit code 0 after SIGTERM counts",
-		edits: []edit{{"internal/cli/command/schedule_linux.go", "if e.stopping.Err() != nil || err != nil", "if err != nil"}},
+		edits: []edit{{"cmd/drm/internal/command/schedule_linux.go", "if e.stopping.Err() != nil || err != nil", "if err != nil"}},
 		in:    "test/integration", test: "TestExecCronAfterABadRun", output: `was interrupted`,
 	},
 	{

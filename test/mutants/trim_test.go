@@ -112,7 +112,7 @@ var trimMutants = []mutant{
 	},
 	{
 		rule: "A glob subscriber forgets empty topics.", broken: "any subscriber keeps a topic",
-		edits: []edit{{"events/log.go", "; !hasGlobs {", "; !hasGlobs || f != nil {"}},
-		in:    "events", test: "TestGlobFeedForgetsEmptyTopics", output: `want no topics`,
+		edits: []edit{{"internal/eventlog/log.go", "; !hasGlobs {", "; !hasGlobs || f != nil {"}},
+		in:    "internal/eventlog", test: "TestGlobFeedForgetsEmptyTopics", output: `want no topics`,
 	},
 }

@@ -1,6 +1,6 @@
 package mutants
 
-// webhookMutants break the rules of internal/feed/notice and resources/webhook.
+// webhookMutants break the rules of resources/internal/notice and resources/webhook.
 var webhookMutants = []mutant{
 	{
 		rule: "Before a byte of an event is sent, the intent is stored.", broken: "an event is sent before its intent is stored",
@@ -102,7 +102,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "By default every status is retried, because it may come from a proxy.", broken: "only some answers are tried again by default",
-		edits: []edit{{"resources/webhook/spec.go", `resources.StatusesOf("2xx", "3xx", "4xx", "5xx")`, `resources.StatusesOf("429", "5xx")`}},
+		edits: []edit{{"resources/webhook/spec.go", `specs.StatusesOf("2xx", "3xx", "4xx", "5xx")`, `specs.StatusesOf("429", "5xx")`}},
 		in:    "resources/webhook", test: "TestSpecDefaults|TestAttemptStateTransitions", output: `404`,
 	},
 	{
@@ -217,8 +217,8 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An outage has one notice, whichever node holds the resource.", broken: "the stored notice is ignored",
-		edits: []edit{{"internal/feed/notice/notice.go", "r.isNews(o.stored)", "r.isNews(nil)"}},
-		in:    "internal/feed/notice", test: "TestNotices", output: `published "auth_failed auth_failed`,
+		edits: []edit{{"resources/internal/notice/notice.go", "r.isNews(o.stored)", "r.isNews(nil)"}},
+		in:    "resources/internal/notice", test: "TestNotices", output: `published "auth_failed auth_failed`,
 	},
 	{
 		rule: "An event that blocks others has a notice.", broken: "a blocked key is silent",
@@ -232,13 +232,13 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A notice survives the crash of its node.", broken: "the next holder takes it as published",
-		edits: []edit{{"internal/feed/notice/notice.go", "o.stored = r\n", "o.stored, r.Pending = r, false\n"}},
-		in:    "internal/feed/notice", test: "TestNotices", output: `published "", want`,
+		edits: []edit{{"resources/internal/notice/notice.go", "o.stored = r\n", "o.stored, r.Pending = r, false\n"}},
+		in:    "resources/internal/notice", test: "TestNotices", output: `published "", want`,
 	},
 	{
 		rule: "Only a success is a recovery.", broken: "the state before the first poll counts",
-		edits: []edit{{"internal/feed/notice/watcher.go", "!w.started || ", ""}},
-		in:    "internal/feed/notice", test: "TestNotices", output: `published "auth_failed recovered`,
+		edits: []edit{{"resources/internal/notice/watcher.go", "!w.started || ", ""}},
+		in:    "resources/internal/notice", test: "TestNotices", output: `published "auth_failed recovered`,
 	},
 	{
 		rule: "An operator request is applied once.", broken: "the holder that follows does it again",
@@ -267,7 +267,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An event can't choose the host.", broken: "the spec is not checked for that",
-		edits: []edit{{"internal/feed/placeholder/url.go", "!HasFixedHost(t),", "false,"}},
+		edits: []edit{{"resources/internal/placeholder/url.go", "!HasFixedHost(t),", "false,"}},
 		in:    "resources/webhook", test: "TestTemplatesAreChecked", output: `choose the host`,
 	},
 	{

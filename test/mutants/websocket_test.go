@@ -84,7 +84,7 @@ var websocketMutants = []mutant{
 	},
 	{
 		rule: "A gap begins when the connection was last alive.", broken: "an interrupted read counts as a sign of life",
-		edits: []edit{{"internal/feed/pipeline/watermark.go", "w.at = previous", "w.at = ended"}},
+		edits: []edit{{"resources/internal/pipeline/watermark.go", "w.at = previous", "w.at = ended"}},
 		in:    "resources/websocket", test: "TestStopAfterSilence", output: `want 2s`,
 	},
 	{

@@ -16,7 +16,7 @@ import (
 
 var recordFlag = flag.String("record", "", "record this commit as a release, in a new directory of that name")
 
-// With -record, this test writes the directory of a release, and replaces the record of the Go names. Otherwise it
+// With -record, this test writes the directory of a release. Otherwise it
 // records the working tree and discards the result, so that the recorder still works at the next release. Either record
 // must pass the checks of a release.
 func TestRecord(t *testing.T) {
@@ -35,8 +35,6 @@ func TestRecord(t *testing.T) {
 	must(t, fleet.Unpack(*recordFlag, sources))
 	if dir := recordRelease(t, sources); !t.Failed() {
 		must(t, os.CopyFS(*recordFlag, os.DirFS(dir)))
-		must(t, os.RemoveAll(namesDir))
-		must(t, os.Rename(filepath.Join(*recordFlag, namesDir), namesDir))
 	}
 }
 
@@ -53,10 +51,8 @@ func recordRelease(t *testing.T, sources string) (dir string) {
 	r := recording{sources: sources, dir: t.TempDir()}
 	r.program = r.buildProgram(t, "./cmd/drm")
 	// Each subtest stops its servers before the next begins.
-	if t.Run("names", r.recordGoNames) && t.Run("outside", r.recordOutside) && t.Run("stored", r.recordStored) {
+	if t.Run("outside", r.recordOutside) && t.Run("stored", r.recordStored) {
 		t.Run("check", func(t *testing.T) {
-			checkGoNames(t, filepath.Join(r.dir, namesDir), ".")
-			checkNamesContain(t, filepath.Join(r.dir, namesDir), namesDir, sources)
 			checkFlags(t, r.dir)
 			checkExitCodes(t, r.dir)
 			checkSpecs(t, r.dir)

@@ -19,7 +19,7 @@ func TestLinks(t *testing.T) {
 	for _, p := range packages {
 		for _, heavy := range []string{
 			"go.etcd.io/etcd/server", "go.etcd.io/raft", "github.com/spf13/", "github.com/nats-io/", "github.com/gomodule/redigo",
-			"github.com/expr-lang/", "github.com/gorilla/websocket", "github.com/drm-cluster/drm/resources", "github.com/drm-cluster/drm/sink",
+			"github.com/expr-lang/", "github.com/gorilla/websocket", "github.com/drm-cluster/drm/resources",
 		} {
 			if strings.HasPrefix(p, heavy) {
 				t.Errorf("package drm links %s", p)

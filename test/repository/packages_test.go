@@ -57,11 +57,10 @@ func readPublicPackageComments(t *testing.T) map[string]string {
 }
 
 // mayHoldPublicPackages reports whether dir is neither internal, nor another module, nor ignored by the go command.
-// go.mod ignores the record of the Go names in test/offered.
 func mayHoldPublicPackages(dir string) bool {
 	if _, err := os.Stat(path.Join(dir, "go.mod")); err == nil {
 		return false
 	}
 	base := path.Base(dir)
-	return base != "internal" && base != "testdata" && base[0] != '.' && base[0] != '_' && path.Dir(dir) != "test/offered"
+	return base != "internal" && base != "testdata" && base[0] != '.' && base[0] != '_'
 }

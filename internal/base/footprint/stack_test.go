@@ -1,6 +1,10 @@
 package footprint
 
-import "testing"
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
 
 func TestStackCallDoesNotAllocate(t *testing.T) {
 	var stackCall StackCall
@@ -9,4 +13,14 @@ func TestStackCallDoesNotAllocate(t *testing.T) {
 	if n := testing.AllocsPerRun(999, stackCall.Call); n > 0 || calls != 1000 {
 		t.Errorf("%d calls of 1000 were made, with %v allocations for each", calls, n)
 	}
+}
+
+// A panic in Apart reaches the caller with its stack trace, so that the caller can treat it as one resource's error.
+func TestApartPropagatesAPanic(t *testing.T) {
+	defer func() {
+		if p := fmt.Sprint(recover()); !strings.HasPrefix(p, "flaky\n") || !strings.Contains(p, "TestApartPropagatesAPanic.func") {
+			t.Errorf("got %s", p)
+		}
+	}()
+	Apart(func() { panic("flaky") })
 }

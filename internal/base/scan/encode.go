@@ -3,6 +3,7 @@ package scan
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"io"
 )
 
@@ -32,4 +33,13 @@ func AppendText(b []byte, s string) []byte {
 		}
 	}
 	return append(append(append(b, '"'), s...), '"')
+}
+
+// EncodeJSON encodes v as one line of JSON, without escaping HTML characters.
+func EncodeJSON(v any) ([]byte, error) {
+	b, err := Append(nil, v)
+	if err != nil {
+		return nil, fmt.Errorf("encode JSON: %w", err)
+	}
+	return b, nil
 }

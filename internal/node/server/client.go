@@ -21,7 +21,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/certs"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/metrics/rates"
 )
 
 // Caller is the HTTP client with which nodes and commands call nodes. It sends its credentials and verifies the nodes'

@@ -15,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 const (
@@ -137,7 +138,7 @@ func readPublishBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	if encoding := r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
 		return nil, httpError{http.StatusUnsupportedMediaType, fmt.Sprintf("the body is encoded as %s; send it uncompressed", encoding)}
 	}
-	format, limit := mediaType(r), int64(events.MaxBytes)
+	format, limit := mediaType(r), int64(eventlog.MaxBytes)
 	if format == typeBatch {
 		limit = maxBatchBytes
 	}
@@ -176,7 +177,7 @@ func mediaType(r *http.Request) string {
 func parseEvent(format string, header http.Header, body []byte) (e events.Event, err error) {
 	switch {
 	case format == typeEvent:
-		if e, err = events.ReadJSON(body); err != nil {
+		if e, err = eventlog.ReadJSON(body); err != nil {
 			return e, badRequest("read the CloudEvent: %v", err)
 		}
 		return e, nil
@@ -188,7 +189,7 @@ func parseEvent(format string, header http.Header, body []byte) (e events.Event,
 	case strings.HasSuffix(format, "json") && !json.Valid(body) && (len(body) > 0 || header.Get("ce-specversion") == ""):
 		return e, badRequest("read the event: its Content-Type is %s, but the body is not JSON", format)
 	}
-	if e, err = events.ReadHeaders(header, body); err != nil {
+	if e, err = eventlog.ReadHeaders(header, body); err != nil {
 		return e, badRequest("read the event's headers: %v", err)
 	}
 	return e, nil
@@ -246,7 +247,7 @@ func (s *server) listEvents(r *http.Request) (*eventsResponse, error) {
 	}
 	var after *events.Position
 	if q.Has("after") {
-		at, err := events.ParsePosition(q.Get("after"))
+		at, err := eventlog.ParsePosition(q.Get("after"))
 		if err != nil {
 			return nil, badRequest("%v", err)
 		}

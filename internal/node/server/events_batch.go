@@ -12,6 +12,7 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 const (
@@ -97,7 +98,7 @@ func (s *server) publishPart(ctx context.Context, topic string, part []json.RawM
 	receipts := make([]events.Receipt, len(part))
 	valid := make([]events.Event, 0, len(part))
 	for i, element := range part {
-		e, err := events.ReadJSON(element)
+		e, err := eventlog.ReadJSON(element)
 		e.Topic, receipts[i].ID = topic, e.ID
 		switch {
 		case err != nil:

@@ -15,6 +15,7 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/lease"
@@ -37,9 +38,9 @@ func newPublishNode(t *testing.T, flags ...string) (*publishNode, *etcdtest.Serv
 	t.Cleanup(func() { store.Close() })
 	handler := New(Options{
 		Cluster: newNode().cluster(), Node: "a", Metrics: http.NotFoundHandler(),
-		Control: newNode().control(control.Config{Publish: events.NewPublisher(store).Publish}),
-		ReadTopic: func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error) {
-			return events.Look(ctx, store, topic, after, most)
+		Control: newNode().control(control.Config{Publish: eventlog.NewPublisher(store).Publish}),
+		ReadTopic: func(ctx context.Context, topic string, after *events.Position, most int) (eventlog.Excerpt, error) {
+			return eventlog.Look(ctx, store, topic, after, most)
 		},
 	})
 	server := httptest.NewServer(handler)
@@ -157,8 +158,8 @@ func TestInvalidEventIsRefused(t *testing.T) {
 		{400, "orders", `{"specversion":"1.0","X":"1"}`, "lower-case", asEvent, ""},
 		{400, "orders", `{}`, "not a JSON array", asBatch, ""},
 		{400, "orders", `1`, "Idempotency-Key", "ce-id: a", "Idempotency-Key: b"},
-		{413, "orders", strings.Repeat("x", events.MaxBytes+1), "larger", "Content-Type: text/plain", ""},
-		{413, "orders", strings.Repeat("\x00", events.MaxBytes), "reference", "Content-Type: text/plain", ""},
+		{413, "orders", strings.Repeat("x", eventlog.MaxBytes+1), "larger", "Content-Type: text/plain", ""},
+		{413, "orders", strings.Repeat("\x00", eventlog.MaxBytes), "reference", "Content-Type: text/plain", ""},
 		{415, "orders", `a=1`, "curl", "Content-Type: application/x-www-form-urlencoded", ""},
 		{415, "orders", `<e/>`, "not supported", "Content-Type: application/cloudevents+xml", ""},
 		{415, "orders", `1`, "gzip", asJSON, "Content-Encoding: gzip"},
@@ -302,10 +303,10 @@ func TestTopicQueriesAreBounded(t *testing.T) {
 	began, end := make(chan struct{}), make(chan struct{})
 	h := New(Options{
 		Cluster: newNode().cluster(), Control: newNode().control(control.Config{}), Node: "a", Metrics: http.NotFoundHandler(),
-		ReadTopic: func(context.Context, string, *events.Position, int) (events.Excerpt, error) {
+		ReadTopic: func(context.Context, string, *events.Position, int) (eventlog.Excerpt, error) {
 			began <- struct{}{}
 			<-end
-			return events.Excerpt{}, nil
+			return eventlog.Excerpt{}, nil
 		},
 	})
 	get := func() int {

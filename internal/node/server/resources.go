@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/metrics/rates"
 )
 
 const (

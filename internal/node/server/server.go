@@ -25,8 +25,9 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/control/history"
-	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/node/page"
+	"github.com/drm-cluster/drm/metrics/rates"
 )
 
 // Options configures a node's HTTP server. Cluster, Control, Metrics and Node are required.
@@ -35,8 +36,8 @@ type Options struct {
 	Control *control.Client
 	// Without lists the paths of routes that are not served, nor those below them.
 	Without []string
-	// ReadTopic reads the events of a topic: events.Look on the node's store.
-	ReadTopic func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error)
+	// ReadTopic reads the events of a topic: eventlog.Look on the node's store.
+	ReadTopic func(ctx context.Context, topic string, after *events.Position, most int) (eventlog.Excerpt, error)
 	// ExtraRoutes lists additional routes.
 	ExtraRoutes []Route
 	// Send is the Send method of a *websocket.Runner. If it is nil, the send route is not served.

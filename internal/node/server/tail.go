@@ -15,7 +15,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/metrics/rates"
 )
 
 // maxTails is the number of tails that a node serves at a time.

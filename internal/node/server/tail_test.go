@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/metrics/rates"
 )
 
 // A tail follows the holder although the old holder's stream stays open, and counts the messages that it missed.

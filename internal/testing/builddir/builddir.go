@@ -4,7 +4,9 @@ package builddir
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -45,4 +47,17 @@ func EnvWithoutRace(flags ...string) []string {
 		env, goflags = append(env, "CGO_ENABLED=0"), slices.Delete(goflags, i, i+1)
 	}
 	return append(env, "GOFLAGS="+strings.Join(append(goflags, flags...), " "))
+}
+
+// Root returns the directory of the module that the working directory is in.
+func Root() (string, error) {
+	out, err := exec.Command("go", "env", "GOMOD").Output()
+	if err != nil {
+		return "", fmt.Errorf("find the module: %w", err)
+	}
+	file := strings.TrimSpace(string(out))
+	if file == "" || file == os.DevNull {
+		return "", fmt.Errorf("find the module: %w", fs.ErrNotExist)
+	}
+	return filepath.Dir(file), nil
 }

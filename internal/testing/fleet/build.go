@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,7 +20,7 @@ import (
 // Build builds cmd/drm into dir and returns the binary's path. The working directory must be inside the repository.
 // flags are passed to "go build".
 func Build(dir string, flags ...string) (string, error) {
-	root, err := Root()
+	root, err := builddir.Root()
 	if err != nil {
 		return "", err
 	}
@@ -32,7 +31,7 @@ func Build(dir string, flags ...string) (string, error) {
 // BuildAhead is Build for TestMain. It returns a function that tests call for the binary's path: go test ignores the
 // files that are opened before m.Run, and would report a cached result after a change to drm.
 func BuildAhead(dir string, flags ...string) (locate func() string, err error) {
-	root, err := Root()
+	root, err := builddir.Root()
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +63,7 @@ func BuildOf(commit, dir string, flags ...string) (string, error) {
 
 // Unpack writes the files of a commit into dir. The error matches ErrNoHistory if the repository lacks the commit.
 func Unpack(commit, dir string) error {
-	root, err := Root()
+	root, err := builddir.Root()
 	if err != nil {
 		return err
 	}
@@ -116,17 +115,4 @@ func compile(root, program string, flags []string) error {
 		return fmt.Errorf("build drm: %w\n%s", err, out)
 	}
 	return nil
-}
-
-// Root returns the directory of the module that the working directory is in.
-func Root() (string, error) {
-	out, err := exec.Command("go", "env", "GOMOD").Output()
-	if err != nil {
-		return "", fmt.Errorf("find the module: %w", err)
-	}
-	file := strings.TrimSpace(string(out))
-	if file == "" || file == os.DevNull {
-		return "", fmt.Errorf("find the module: %w", fs.ErrNotExist)
-	}
-	return filepath.Dir(file), nil
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"slices"
 	"strings"
 	"testing"
 
@@ -17,8 +16,8 @@ import (
 var exitTimeout = long.Timeout()
 
 // Run runs a package's tests and returns the exit code. It fails if a goroutine remains that runs in, or was created
-// by, one of the given packages, such as resources/post.
-func Run(m *testing.M, packages ...string) int {
+// by, a package below resources/.
+func Run(m *testing.M) int {
 	code := m.Run()
 	if code != 0 {
 		return code
@@ -26,7 +25,7 @@ func Run(m *testing.M, packages ...string) int {
 	var left string
 	haveExited := func() bool {
 		left = otherStacks()
-		return !slices.ContainsFunc(packages, func(name string) bool { return strings.Contains(left, "drm-cluster/drm/"+name+".") })
+		return !strings.Contains(left, "drm-cluster/drm/resources/")
 	}
 	if !wait.Within(exitTimeout, haveExited) {
 		fmt.Fprintln(os.Stderr, "goroutines left:\n"+left)

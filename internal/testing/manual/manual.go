@@ -10,16 +10,21 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/testing/builddir"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
 
 // FencedBlock matches a fenced block, also in a list. Its group is the block's text.
 var FencedBlock = regexp.MustCompile("(?ms)^ *```\\w*\n(.*?)^ *```")
 
-// ReadPage returns a page of docs/. The test's package must be a directory of test/.
+// ReadPage returns a page of docs/.
 func ReadPage(t testing.TB, page string) string {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/" + page)
+	root, err := builddir.Root()
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile(filepath.Join(root, "docs", page))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,10 @@ package recorder_test
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"net/http"
+	"os"
 	"path/filepath"
 	"strconv"
 	"testing"
@@ -14,7 +17,6 @@ import (
 
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/internal/testing/recorder"
-	"github.com/drm-cluster/drm/resources"
 )
 
 func start(t *testing.T) *recorder.Server {
@@ -141,7 +143,9 @@ func TestSecure(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	config, err := resources.TLS{CAFile: authority}.Config("127.0.0.1", "http/1.1")
+	pem, err := os.ReadFile(authority)
+	config := &tls.Config{RootCAs: x509.NewCertPool()}
+	config.RootCAs.AppendCertsFromPEM(pem)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/state"
 )
 
 // Open opens a store and runs a state.Book on it until the test ends.

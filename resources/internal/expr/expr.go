@@ -1,0 +1,110 @@
+// Package expr compiles and runs the expressions of specs, which are untrusted input. It wraps expr-lang.org and adds a
+// step limit (cost.go), numbers that keep all their digits (number.go), the dates of feeds (date.go), functions for
+// signing (crypto.go), and error messages that include no values (errors.go). Kinds use it through Expression.
+package expr
+
+import (
+	"fmt"
+	"reflect"
+
+	"github.com/expr-lang/expr/ast"
+	"github.com/expr-lang/expr/checker"
+	"github.com/expr-lang/expr/compiler"
+	"github.com/expr-lang/expr/conf"
+	"github.com/expr-lang/expr/parser"
+	"github.com/expr-lang/expr/vm"
+
+	"github.com/drm-cluster/drm/resources/internal/pool"
+)
+
+// maxSourceBytes is the size limit of an expression's source text.
+const maxSourceBytes = 4 << 10
+
+// Program is a compiled expression. It is safe for concurrent use.
+type Program struct {
+	source string
+	code   *vm.Program
+	result reflect.Kind
+
+	observed func(env any) (any, error) // replaces Run; see Observe
+}
+
+// Compile compiles source, which may refer to the fields of the struct E by their "expr" tags. The expression must
+// evaluate to the kind result, unless that is reflect.Interface. Errors include the position within source.
+//
+// Programs with the same source and types share their code, because the specs of thousands of accounts have the same
+// expressions.
+func Compile[E any](source string, result reflect.Kind) (*Program, error) {
+	key := codeKey{source, reflect.TypeFor[E](), result}
+	code, err := compiled.Get(key, func() (*vm.Program, error) { return compileCode[E](source, result, nil) })
+	if err != nil {
+		return nil, err
+	}
+	return &Program{source: source, code: code, result: result}, nil
+}
+
+// codeKey holds the inputs of compileCode.
+type codeKey struct {
+	source string
+	env    reflect.Type
+	result reflect.Kind
+}
+
+// compiled holds the code that is in use in this process.
+var compiled pool.Weak[codeKey, vm.Program]
+
+// compileCode compiles source. edit, if not nil, may change each node of the parsed expression.
+func compileCode[E any](source string, result reflect.Kind, edit visitorFunc) (*vm.Program, error) {
+	if len(source) > maxSourceBytes {
+		return nil, fmt.Errorf("the expression has %d bytes; the limit is %d", len(source), maxSourceBytes)
+	}
+	var env E
+	config := conf.New(env)
+	removeUnlistedBuiltins(config)
+	addHashFuncs(config)
+	addJWTFunc(config)
+	config.Optimize = false // the optimizer does not understand the nodes that costRewriter inserts
+	if result != reflect.Interface {
+		config.Expect, config.ExpectAny = result, true
+	}
+	tree, err := parser.ParseWithConfig(source, config)
+	if err == nil {
+		if edit != nil {
+			ast.Walk(&tree.Node, edit)
+		}
+		ast.Walk(&tree.Node, shadowRenamer(listNames[E]()))
+		_, err = checker.Check(tree, config)
+	}
+	if err != nil {
+		return nil, explainCompileError[E](err, source, tree, config.Functions)
+	}
+	_, isLazy := any(env).(LazyEnv)
+	rewriter := costRewriter{isLazy: isLazy}
+	ast.Walk(&tree.Node, &rewriter)
+	if rewriter.err != nil {
+		return nil, withPosition(rewriter.err.Bind(tree.Source))
+	}
+	code, err := compiler.Compile(tree, config)
+	if err != nil {
+		return nil, withPosition(err)
+	}
+	patchMeteredCalls(code)
+	return code, nil
+}
+
+// Run evaluates the program on env, a value of the type that it was compiled for. It returns ErrTooManySteps if the
+// evaluation, or encoding its result, would exceed the step limit.
+func (p *Program) Run(env any) (any, error) {
+	if p.observed != nil {
+		return p.observed(env)
+	}
+	machine := vm.VM{MemoryBudget: maxSteps}
+	value, err := machine.Run(p.code, env)
+	if err != nil {
+		return nil, redactEvalError(err, p.source)
+	}
+	if p.result == reflect.Interface && value != nil && isResultTooLarge(value, env) {
+		return nil, ErrTooManySteps
+	}
+	return value, nil
+}

@@ -1,0 +1,221 @@
+package httpclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/url"
+
+	"github.com/drm-cluster/drm/resources/internal/tokens"
+)
+
+// Request describes a request for Fetch.
+type Request struct {
+	Method    string
+	URL       string      // the target's headers and credentials are sent only to the target's origin
+	Header    http.Header // overrides the target's headers
+	Default   http.Header // overridden by Header and by the target's headers
+	Body      []byte      // for a POST
+	Redirects int         // maximum number of redirects to follow for a GET
+	// Finite means that the caller reads the whole body without pausing, so an HTTP/2 server may send 4 MiB ahead
+	// instead of 256 KiB.
+	Finite bool
+	// FillHeader, if not nil, completes the headers for the URL to. Like credentials, it applies only to the target's origin.
+	FillHeader func(h http.Header, to string) error
+	// Fill, if not nil, completes a copy of a request to the target's origin once its token is known. It is called again
+	// if the request is repeated with a new token.
+	Fill func(r *Request, token tokens.Access) error
+}
+
+// Response is a response whose body has not been read yet.
+type Response struct {
+	Status int
+	Header http.Header
+	Body   io.ReadCloser // not decompressed; fails when the context of Fetch ends; must be closed
+	URL    *url.URL      // the final URL, after redirects
+	Conn   net.Conn      // on which it has arrived, only to be inspected; nil for a sample
+	Bare   bool          // the request was sent without the target's headers and credentials
+}
+
+// Fetch sends a request and returns when the response headers have arrived. Any error is an *Error.
+//
+// A redirect that the spec's network settings exclude is an error, and the guard checks every connection. After a
+// redirect to another origin, the target's headers and credentials are no longer sent, even if a later redirect leads
+// back. A cookie that a redirect sets is sent for the rest of the chain; see cookieChain.
+//
+// A redirect to the login page is an error. After that or a 401, Fetch starts over once if it may get a new token.
+func (p *Poster) Fetch(ctx context.Context, r Request) (*Response, error) {
+	for isRepeat := false; ; isRepeat = true {
+		c, err := p.newChain(ctx, r)
+		if err != nil {
+			return nil, p.newError(r.URL, err, false)
+		}
+		resp, err := p.followRedirects(ctx, c)
+		if renew := p.judgeToken(ctx, c.token, resp, err); !renew || isRepeat {
+			return resp, err
+		}
+		if err == nil {
+			_ = resp.Body.Close()
+		}
+	}
+}
+
+// judgeToken drops a token that the result of followRedirects speaks against, and reports whether the request is to be
+// repeated with a new one. A first 401 usually means that the token has expired early, not that the credentials are
+// wrong.
+func (p *Poster) judgeToken(ctx context.Context, token tokens.Access, resp *Response, err error) (renew bool) {
+	if err != nil {
+		return errors.As(err, new(loginPageError)) && token.Suspect(ctx)
+	}
+	if !resp.Bare {
+		token.ReportStatus(ctx, resp.Status)
+	}
+	refused := !resp.Bare && resp.Status == http.StatusUnauthorized
+	return !p.unauthorized.Swap(refused) && refused && p.target.Auth.NeedsToken()
+}
+
+// chain is the state of a request of Fetch while its redirects are followed.
+type chain struct {
+	request       Request
+	first, origin *url.URL    // of the request, and of the target
+	credentials   http.Header // with the target's headers; nil if the request is for another origin
+	token         tokens.Access
+	cookies       cookieChain
+}
+
+// newChain gets the credentials for r, and lets r.Fill complete it.
+func (p *Poster) newChain(ctx context.Context, r Request) (c *chain, err error) {
+	c = &chain{request: r, cookies: cookieChain{hidden: p.hidden}}
+	c.origin, err = url.Parse(p.target.URL)
+	if err != nil {
+		return nil, err
+	}
+	c.first, err = url.Parse(r.URL)
+	if err != nil || !SameOrigin(c.first, c.origin) {
+		return c, err
+	}
+	c.credentials, c.token, err = p.Authorize(ctx)
+	if err != nil || r.Fill == nil {
+		return c, err
+	}
+	if err := r.Fill(&c.request, c.token); err != nil {
+		return nil, err
+	}
+	c.first, err = url.Parse(c.request.URL)
+	return c, err
+}
+
+// followRedirects sends the request of c, and returns the first response that is not to be followed.
+func (p *Poster) followRedirects(ctx context.Context, c *chain) (*Response, error) {
+	r, auth, to, trusted := &c.request, &p.target.Auth, c.first, true
+	for hops := 0; ; hops++ {
+		trusted = trusted && SameOrigin(to, c.origin)
+		resp, err := p.fetchOnce(ctx, c, to, trusted)
+		if err != nil {
+			return nil, err
+		}
+		if loginPage := auth.findLoginPage(c.first, resp); loginPage != nil {
+			_ = resp.Body.Close()
+			return nil, p.newError(r.URL, loginPageError(p.target.Secrets.RedactURL(loginPage.String())), true)
+		}
+		next := resp.Header.Get("Location")
+		if r.Method != http.MethodGet || r.Redirects == 0 || !isRedirect(resp.Status) || next == "" {
+			return resp, nil
+		}
+		_ = resp.Body.Close()
+		if hops == r.Redirects {
+			return nil, p.newError(to.String(), fmt.Errorf("redirected more than %d times", r.Redirects), true)
+		}
+		c.cookies.storeCookies(to, resp.Header)
+		if to, err = p.resolveRedirect(to, next); err != nil {
+			return nil, p.newError(resp.URL.String(), fmt.Errorf("follow redirect: %w", err), true)
+		}
+	}
+}
+
+// buildHeader returns the headers for the URL to. They include the target's headers and credentials only if trusted is
+// true.
+func (c *chain) buildHeader(to *url.URL, trusted bool) (http.Header, error) {
+	r, header, own := &c.request, http.Header{}, http.Header{}
+	if trusted {
+		maps.Copy(own, c.credentials)
+	}
+	maps.Copy(own, r.Header)
+	if trusted && r.FillHeader != nil {
+		if err := r.FillHeader(own, to.String()); err != nil {
+			return nil, err
+		}
+	}
+	maps.Copy(header, r.Default)
+	maps.Copy(header, own)
+	c.cookies.addCookies(to, header)
+	return header, nil
+}
+
+// fetchOnce sends the request of c to the URL to, without following redirects. See chain.buildHeader for trusted.
+func (p *Poster) fetchOnce(ctx context.Context, c *chain, to *url.URL, trusted bool) (*Response, error) {
+	r := &c.request
+	header, err := c.buildHeader(to, trusted)
+	if err != nil {
+		return nil, p.newError(to.String(), err, false)
+	}
+	var resp *http.Response
+	var last *exchange
+	send := request{method: r.Method, url: to.String(), header: header, body: r.Body, mode: modeStream}
+	if r.Finite {
+		send.mode = modeFetch
+	}
+	try := func() (int, http.Header, error) {
+		if resp != nil {
+			last.discard(resp)
+		}
+		next, x, err := p.send(ctx, &send)
+		if err != nil {
+			return 0, nil, err
+		}
+		resp, last = next, x
+		return resp.StatusCode, resp.Header, nil
+	}
+	if trusted {
+		err = p.withDigestAuth(&send, try)
+	} else {
+		_, _, err = try()
+	}
+	if err != nil {
+		return nil, err
+	}
+	if resp.StatusCode == http.StatusSwitchingProtocols {
+		last.discard(resp)
+		return nil, p.newError(to.String(), errors.New("unexpected response 101 Switching Protocols"), true)
+	}
+	body := &cancelingBody{ReadCloser: resp.Body, exchange: last}
+	return &Response{Status: resp.StatusCode, Header: resp.Header, Body: body, URL: to, Conn: last.snapshot().conn, Bare: !trusted}, nil
+}
+
+// cancelingBody is a response body whose Close also cancels the request.
+type cancelingBody struct {
+	io.ReadCloser
+	exchange *exchange
+	err      error // of the last Read; net/http reports a truncated body only once
+}
+
+// Read implements io.Reader, and retires an HTTP/2 connection on which the caller has given up waiting.
+func (b *cancelingBody) Read(to []byte) (int, error) {
+	if b.err != nil {
+		return 0, b.err
+	}
+	n, err := b.ReadCloser.Read(to)
+	b.err = err
+	b.exchange.retireIfInterrupted(err)
+	return n, err
+}
+
+// Close implements io.Closer. It does not wait for the rest of the body.
+func (b *cancelingBody) Close() error {
+	b.exchange.end()
+	return b.ReadCloser.Close()
+}

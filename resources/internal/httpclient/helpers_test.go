@@ -1,0 +1,77 @@
+package httpclient
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"testing"
+
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+)
+
+// decodeTarget decodes a target from the fields of a spec.
+func decodeTarget(t *testing.T, url, fields string) *Target {
+	t.Helper()
+	to := DefaultTarget()
+	if err := specs.Decode([]byte(`{"url": "`+url+`"`+fields+`}`), &to); err != nil {
+		t.Fatal(err)
+	}
+	if err := to.Check(nil); err != nil {
+		t.Fatal(err)
+	}
+	return &to
+}
+
+// open returns a Poster that may connect to this machine.
+func open(t *testing.T, url, fields string, n egress.Network) *Poster {
+	t.Helper()
+	clients := NewClients(&egress.Guard{AllowLoopback: true})
+	t.Cleanup(clients.Close)
+	return clients.Open(decodeTarget(t, url, fields), n, 0)
+}
+
+// postHello posts a small message.
+func (p *Poster) postHello(ctx context.Context) (*Answer, error) {
+	return p.Post(ctx, Message{ID: "m1", Header: http.Header{}, Body: []byte("hello")})
+}
+
+// server records the requests that it receives, with their bodies.
+type server struct {
+	*httptest.Server
+	mu       sync.Mutex
+	requests []*http.Request
+	bodies   []string
+}
+
+func serve(t *testing.T, answer http.HandlerFunc) *server {
+	t.Helper()
+	s := &server{}
+	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(r.Body)
+		if err != nil {
+			return
+		}
+		s.mu.Lock()
+		s.requests, s.bodies = append(s.requests, r), append(s.bodies, string(body))
+		s.mu.Unlock()
+		answer(w, r)
+	}))
+	t.Cleanup(s.Close)
+	return s
+}
+
+func respondOK(http.ResponseWriter, *http.Request) {}
+
+// headerValues returns the values of a header in all received requests.
+func (s *server) headerValues(header string) []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var values []string
+	for _, r := range s.requests {
+		values = append(values, r.Header.Get(header))
+	}
+	return values
+}

@@ -1,0 +1,122 @@
+package httpclient
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
+	"github.com/drm-cluster/drm/resources/internal/sample"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
+)
+
+// maxLifetime limits expires_in, which some servers give in milliseconds or as a date.
+// maxStatedLifetime only keeps such a number from overflowing.
+const maxLifetime, maxStatedLifetime = 24 * time.Hour, 2 * 8760 * time.Hour
+
+// UseTokens makes the Poster share the tokens of a resource's run, and returns the Poster. Call it before the first
+// request. Otherwise the Poster keeps its own tokens, in memory, and refreshes them only on demand.
+func (p *Poster) UseTokens(cache *tokens.Cache) *Poster {
+	p.hidden, p.rules = cache.Secrets, cache.Rules
+	if p.target.Auth.NeedsToken() {
+		p.tokens = &tokens.Client{Cache: cache}
+	}
+	if l := p.target.Auth.login; l != nil {
+		cache.KeepFresh(l, func() (tokens.Login, error) {
+			_, prepare := p.pinSecrets()
+			return prepare()
+		})
+	}
+	return p
+}
+
+// Answered records the status of a request that was made with header. After a 401 its token is not used again, by this
+// or a later holder. A 403 or a temporary redirect may have other causes, so it drops a token only now and then.
+//
+// Deprecated: Answered misses a token that is in no header. Use Authorize, and ReportStatus of the token that it
+// returns. Post, Fetch and Ask report their statuses themselves.
+func (p *Poster) Answered(ctx context.Context, header http.Header, status int) {
+	a := &p.target.Auth
+	token := tokens.Access{Value: strings.TrimPrefix(header.Get(a.Header()), a.tokenPrefix()), Client: p.tokens}
+	token.ReportStatus(ctx, status)
+}
+
+// obtainToken returns a valid token for the current values of the secrets.
+func (p *Poster) obtainToken(ctx context.Context) (string, error) {
+	secret, prepare := p.pinSecrets()
+	if token := p.tokens.Lookup(secret); token != "" {
+		return token, nil
+	}
+	l, err := prepare()
+	if err != nil {
+		return "", err
+	}
+	if run := sample.From(ctx); run != nil {
+		return obtainStandIn(ctx, run, l), nil
+	}
+	return p.tokens.Obtain(ctx, l)
+}
+
+// pinSecrets reads the secrets of auth. It returns their tokens.Login.Secret, and a function that builds the login.
+func (p *Poster) pinSecrets() (secret string, _ func() (tokens.Login, error)) {
+	a := &p.target.Auth
+	digest := sha256.New()
+	_, _ = fmt.Fprintf(digest, "%s%q", a.settingsHash, p.target.TLS.CertFile)
+	// pin reads each secret once, so that the digest and the request agree even if a file is being replaced.
+	pin := func(secrets map[string]specs.Secret) map[string]specs.Secret {
+		secrets = maps.Clone(secrets)
+		for _, name := range slices.Sorted(maps.Keys(secrets)) {
+			if value, err := secrets[name].Read(); err == nil { // the request reports the error if it needs the secret
+				secrets[name] = makeSecret(value)
+				_, _ = fmt.Fprintf(digest, "%q%q", name, value)
+			}
+		}
+		return secrets
+	}
+	var prepare func(*Poster) (tokens.Login, error)
+	var endpoint string
+	if a.login != nil {
+		l := *a.login
+		l.Secrets, l.fixedHeaders = pin(l.Secrets), pin(l.Headers.ListFixed())
+		for _, name := range slices.Sorted(maps.Keys(l.Headers)) {
+			if source, _ := l.Headers[name].Written.Written(); l.Headers[name].Template != nil {
+				_, _ = fmt.Fprintf(digest, "%q", source)
+			}
+		}
+		prepare, endpoint = l.prepareLogin, l.URL
+	} else {
+		o := *a.oauth2
+		o.ClientSecret = pin(placeholder.Secrets{"": o.ClientSecret})[""]
+		prepare, endpoint = o.prepareLogin, o.TokenURL
+	}
+	secret = string(digest.Sum(nil))
+	return secret, func() (tokens.Login, error) {
+		l, err := prepare(p)
+		// A client certificate may be the only secret, and the token may be bound to it (RFC 8705).
+		l.Secret, l.Local = secret, p.target.TLS.CertFile != ""
+		l.Servers, l.Server = p.logins, httpx.HostOf(endpoint)
+		return l, err
+	}
+}
+
+func makeSecret(value string) specs.Secret {
+	return specs.Literal(value) //nolint:staticcheck // decoding would refuse a value that contains "${"
+}
+
+// hashSettings returns a digest of the fields of an auth block that decide which token it gets, other than secrets.
+func hashSettings(auth []byte) string {
+	fields := parseFields(auth)
+	for _, name := range []string{"method", "header", "prefix", "headers", "secrets", "client_secret"} {
+		delete(fields, name)
+	}
+	sorted, _ := json.Marshal(fields) // they were decoded from JSON
+	return fmt.Sprintf("%x", sha256.Sum256(sorted))
+}

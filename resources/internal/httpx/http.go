@@ -1,0 +1,287 @@
+package httpx
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"golang.org/x/net/idna"
+
+	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+)
+
+// Headers holds the HTTP headers of a spec. Each value may be a secret.
+type Headers map[string]specs.Secret
+
+// Check validates the header names and literal values. It also rejects the names in own, which drm sets itself.
+func (h Headers) Check(own ...string) error {
+	var wrong []error
+	for _, name := range slices.Sorted(maps.Keys(h)) {
+		value, _ := h[name].Written()
+		switch canonical := http.CanonicalHeaderKey(name); {
+		case !IsToken(name):
+			wrong = append(wrong, specs.Wrong("headers", fmt.Sprintf("has the name %q; use letters, digits and dashes", name)))
+		case slices.ContainsFunc(own, func(s string) bool { return http.CanonicalHeaderKey(s) == canonical }):
+			wrong = append(wrong, specs.Wrong("headers", fmt.Sprintf("has %s, which a spec cannot set; remove it", name)))
+		case !IsHeaderValue(value):
+			wrong = append(wrong, specs.Wrong("headers."+name, "contains a line break or another control character; remove it"))
+		}
+	}
+	return errors.Join(wrong...)
+}
+
+// Has reports whether there is a header with the name, in any letter case.
+func (h Headers) Has(name string) bool {
+	for own := range h {
+		if strings.EqualFold(own, name) {
+			return true
+		}
+	}
+	return false
+}
+
+// Read resolves the secrets and returns the headers to send. Errors never include a value.
+func (h Headers) Read() (http.Header, error) {
+	header := make(http.Header, len(h)+2)
+	for name, secret := range h {
+		value, err := secret.Read()
+		if err != nil {
+			return nil, fmt.Errorf("set header %s: %w", name, err)
+		}
+		if !IsHeaderValue(value) {
+			return nil, fmt.Errorf("set header %s: its value contains a line break or another control character", name)
+		}
+		header.Set(name, value)
+	}
+	return header, nil
+}
+
+// IsToken reports whether name is a token (RFC 9110, section 5.6.2), as a header name must be.
+func IsToken(name string) bool {
+	return name != "" && !strings.ContainsFunc(name, func(r rune) bool {
+		return r <= ' ' || r >= 0x7f || strings.ContainsRune(`"(),/:;<=>?@[\]{}`, r)
+	})
+}
+
+// IsHeaderValue reports whether value is a valid header value. It must not contain control characters other than tab,
+// since a line break would start another header.
+func IsHeaderValue(value string) bool {
+	return !strings.ContainsFunc(value, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f })
+}
+
+// maxServerMessage is the number of characters of a server's error message that are displayed.
+const maxServerMessage = 200
+
+// errorMembers lists the JSON members in which servers describe errors. The rest of a response is never displayed,
+// because it may contain credentials.
+var errorMembers = []string{"error", "errors", "error_code", "error_description", "code", "status", "title", "message", "msg", "detail", "reason"}
+
+// ReadRefusal reads the first 4 KiB of the body of an error response, for use with Words or Said.
+func ReadRefusal(body io.Reader) []byte {
+	data, _ := io.ReadAll(io.LimitReader(body, 4<<10)) // a partial body is still useful
+	return data
+}
+
+// Words extracts the server's error message from a response body, as one line of limited length for a status or a log.
+// It returns "" if the body has no such message.
+func Words(body []byte) string {
+	text := ""
+	switch v := expr.ParseData(body).(type) {
+	case string:
+		if text = v; strings.HasPrefix(strings.TrimSpace(v), "<") {
+			text = findHTMLTitle(v)
+		}
+	case map[string]any:
+		text = strings.Join(errorDetails(v, 0), ", ")
+	}
+	text = strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text, "�"), func(r rune) bool {
+		return unicode.IsSpace(r) || !unicode.IsPrint(r)
+	}), " ")
+	if utf8.RuneCountInString(text) > maxServerMessage {
+		text = string([]rune(text)[:maxServerMessage]) + "…"
+	}
+	return text
+}
+
+var htmlTitle = regexp.MustCompile(`(?i)<title>\s*([45]\d\d) ([^<]*)</title>`)
+
+// findHTMLTitle returns the title of a web server's error page, such as nginx's "400 No required SSL certificate was
+// sent", without the status. It returns "" for other pages, and if the title only names the status.
+func findHTMLTitle(markup string) string {
+	match := htmlTitle.FindStringSubmatch(markup)
+	if match == nil {
+		return ""
+	}
+	status, _ := strconv.Atoi(match[1]) // three digits
+	if strings.EqualFold(strings.TrimSpace(match[2]), http.StatusText(status)) {
+		return ""
+	}
+	return match[2]
+}
+
+// errorDetails returns "name: value" for each string or number in v that errorMembers lists, searching one level of
+// nested objects. Of a list it takes the first element.
+func errorDetails(v map[string]any, depth int) (all []string) {
+	for _, name := range errorMembers {
+		member := v[name]
+		if list, ok := member.([]any); ok && len(list) > 0 {
+			member = list[0]
+		}
+		switch member := member.(type) {
+		case nil, bool, []any:
+		case map[string]any:
+			if depth == 0 {
+				all = append(all, errorDetails(member, 1)...)
+			}
+		default:
+			all = append(all, fmt.Sprintf("%s: %v", name, member))
+		}
+	}
+	return all
+}
+
+// Said returns ": " followed by Words(body), for appending to an error message. It returns "" if Words does.
+func Said(body []byte) string {
+	if words := Words(body); words != "" {
+		return ": " + words
+	}
+	return ""
+}
+
+// CheckURL validates the URL in the given spec field, which must have one of the schemes. Errors do not repeat the URL,
+// because it may contain a secret in its query or a password that is parsed as a port.
+func CheckURL(field, raw string, schemes ...string) error {
+	want := schemes[0] + "://host:port/path"
+	if raw == "" {
+		return specs.Wrong(field, "is missing; expected "+want)
+	}
+	if strings.Contains(raw, "${") {
+		return specs.Wrong(field, `has a ${…} placeholder, which is not expanded in this field; put a secret in headers, such as "Authorization": {"from_env": "NAME"}`)
+	}
+	u, err := url.Parse(raw)
+	switch {
+	case strings.TrimSpace(raw) != raw && err != nil:
+		return specs.Wrong(field, "begins or ends with a space or a line break; remove it")
+	case err != nil:
+		return specs.Wrong(field, "is malformed; expected "+want) // err could quote a password as the port
+	}
+	port, err := strconv.ParseUint(u.Port(), 10, 16)
+	_, nameErr := asciiHost(u.Hostname())
+	switch {
+	case !slices.Contains(schemes, u.Scheme):
+		return specs.Wrong(field, fmt.Sprintf("has the scheme %q; it must be %s", u.Scheme, specs.QuoteAlternatives(schemes)))
+	case u.User != nil:
+		return specs.Wrong(field, "contains a user or password, which logs would show; "+
+			`put them in headers, such as "Authorization": {"from_env": "NAME"}`)
+	case u.Hostname() == "":
+		return specs.Wrong(field, "has no host; expected "+want)
+	case nameErr != nil:
+		return specs.Wrong(field, fmt.Sprintf("has the host %q, which is not a valid name: %v", u.Hostname(), nameErr))
+	case u.Port() != "" && (err != nil || port == 0):
+		return specs.Wrong(field, "has a port out of range; it must be from 1 to 65535")
+	case u.Fragment != "" || strings.HasSuffix(raw, "#"):
+		return specs.Wrong(field, "has a fragment (#…), which is never sent; remove it")
+	case strings.TrimSpace(raw) != raw:
+		return specs.Overlooked(field, "ends with a space, which would be sent as a part of it; remove it")
+	case strings.ContainsFunc(raw, isInvisible):
+		return specs.Overlooked(field, "has a space or an invisible character in it; remove it, or write %20 for an intended space")
+	}
+	return nil
+}
+
+// HostOf returns the host:port of a validated URL, with the scheme's default port if it has none. Resources with the
+// same result are treated as clients of the same server.
+func HostOf(raw string) string {
+	u, err := url.Parse(raw)
+	if err != nil {
+		return raw // unreachable: the input has been validated
+	}
+	return net.JoinHostPort(u.Hostname(), Port(u))
+}
+
+// isInvisible reports whether r is white space or a format character. Such characters are often copied along with a
+// URL.
+func isInvisible(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) }
+
+// asciiHost converts an internationalized host name to the ASCII form used in DNS and certificates, such as
+// xn--bcher-kva.example for bücher.example. An ASCII name is returned unchanged.
+func asciiHost(host string) (string, error) {
+	if !strings.ContainsFunc(host, func(r rune) bool { return r >= utf8.RuneSelf }) {
+		return host, nil
+	}
+	return idna.Lookup.ToASCII(host)
+}
+
+// ASCIIAddress converts the host of addr (host:port or host) to its ASCII (Punycode) form. It returns addr unchanged if
+// the host is not a valid name.
+func ASCIIAddress(addr string) string {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		host, port = addr, ""
+	}
+	switch known, err := asciiHost(host); {
+	case err != nil || known == host:
+		return addr
+	case port == "":
+		return known
+	default:
+		return net.JoinHostPort(known, port)
+	}
+}
+
+// ASCIIURL converts the host of a validated URL to its ASCII (Punycode) form.
+func ASCIIURL(raw string) string {
+	u, err := url.Parse(raw)
+	if err != nil || ASCIIAddress(u.Host) == u.Host {
+		return raw
+	}
+	u.Host = ASCIIAddress(u.Host)
+	return u.String()
+}
+
+// RedactURL returns a URL that is safe to display. It removes the credentials, query and fragment, and masks path
+// segments that look like keys.
+func RedactURL(raw string) string {
+	raw = ASCIIURL(raw)
+	if u, err := url.Parse(raw); err == nil && strings.Contains(u.RawPath, "%2F") && mask.Path(u.Path) == u.Path {
+		return u.Scheme + "://" + u.Host + u.EscapedPath() // a/b would hide why the server doesn't find a%2Fb
+	}
+	return mask.URL(raw)
+}
+
+// TooMany reports whether an HTTP status means that this client is rate limited: 429, or 418, which some services send
+// before they ban a client.
+func TooMany(status int) bool {
+	return status == http.StatusTooManyRequests || status == http.StatusTeapot
+}
+
+// RetryAfter parses the Retry-After header: whole or fractional seconds, or a date. It returns 0 if the header is
+// missing, malformed or in the past. The result is capped at maxDelay, so a server cannot impose an unbounded wait.
+func RetryAfter(h http.Header, now time.Time, maxDelay time.Duration) time.Duration {
+	s := strings.TrimSpace(h.Get("Retry-After"))
+	if strings.Trim(s, "0123456789.") == "" {
+		seconds, _ := strconv.ParseFloat(s, 64) // 0 if malformed, infinite if too large
+		if seconds >= maxDelay.Seconds() {
+			return maxDelay
+		}
+		return time.Duration(seconds * float64(time.Second))
+	}
+	at, err := http.ParseTime(s)
+	if err != nil {
+		return 0
+	}
+	return min(max(0, at.Sub(now)), maxDelay)
+}

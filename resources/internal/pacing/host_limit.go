@@ -1,0 +1,134 @@
+package pacing
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/metrics"
+)
+
+// HostLimit is the host_limit of a poll, a source or a webhook.
+//
+//   - Resources share a limit if they have the same group and the same values. So a strict limit of one resource
+//     doesn't hold up the others of its host.
+//   - Limits with different values don't add up: together, the resources of a group stay within the highest.
+//   - Webhooks count separately from polls and sources, unless they name the same group and have the same values. A
+//     host usually serves the two from different quotas, and polls have a concurrency that nobody has asked for.
+type HostLimit struct {
+	Group       string     // as named in the spec, or ""
+	Host        string     // the group if Group is ""
+	IsWebhook   bool       // otherwise it is a poll or a source
+	Rate        specs.Rate // of the cluster; zero means unlimited
+	Concurrency int        // of the node; 0 means unlimited
+}
+
+// nameCeiling returns the name of the group in limit.Ceilings.
+func (l HostLimit) nameCeiling() string {
+	if l.IsWebhook {
+		return "webhooks of " + cmp.Or(l.Group, l.Host)
+	}
+	return "polls of " + cmp.Or(l.Group, l.Host)
+}
+
+// nameRetries returns the name under which retries count towards the limit or ceiling with the given name.
+func nameRetries(name string) string { return "retries of " + name }
+
+// nameLimit returns the name of the limit that the resources of group with the given rate share.
+func nameLimit(group string, perSecond float64) string {
+	return fmt.Sprint("host_limit ", perSecond, " ", group)
+}
+
+// Join makes the values of a run count as those of its group, until the run calls leave.
+func (l HostLimit) Join(budgets *Budgets) (leave func()) {
+	if l.Rate == (specs.Rate{}) && l.Concurrency == 0 {
+		return func() {}
+	}
+	ceilings, name := &budgets.Ceilings, l.nameCeiling()
+	leaveAll := ceilings.Join(name, l.Rate.PerSecond(), l.Concurrency)
+	leaveRetries := ceilings.Join(nameRetries(name), 0, (l.Concurrency+1)/2)
+	return func() { leaveRetries(); leaveAll() }
+}
+
+// Await waits until one request may be made, or returns the cause of ctx. The caller must call release when the request
+// has ended, and may do so repeatedly. isRetry means that the resource's last request went unanswered. Such requests
+// get only half of Concurrency, because they are likely to hang again.
+//
+// The request takes a slot of its own limit, waits for the rate, and only then takes a slot of the ceiling, which
+// resources with other rates need too.
+func (l HostLimit) Await(ctx context.Context, budgets *Budgets, meter *metrics.Meter, isRetry bool) (release func(), err error) {
+	ceiling := l.nameCeiling()
+	own := nameLimit(cmp.Or(l.Group, ceiling), l.Rate.PerSecond())
+	if l.Concurrency == 0 {
+		return func() {}, l.awaitRate(ctx, budgets, own)
+	}
+	ceilings := &budgets.Ceilings
+	held, next := &heldSlots{meter: meter}, &heldSlots{meter: meter}
+	if isRetry {
+		held.add(func() (func(), error) { return ceilings.AcquireOf(ctx, nameRetries(own), (l.Concurrency+1)/2) })
+		held.add(func() (func(), error) { return ceilings.Acquire(ctx, nameRetries(ceiling)) })
+	}
+	held.add(func() (func(), error) { return ceilings.AcquireOf(ctx, own, l.Concurrency) })
+	if held.err == nil && l.Rate != (specs.Rate{}) {
+		// Only one request may be between the rate and the ceiling. Those that gathered there would start together.
+		next.add(func() (func(), error) { return ceilings.AcquireOf(ctx, "next of "+own, 1) })
+		defer next.release()
+		if held.err = next.err; held.err == nil {
+			held.err = l.awaitRate(ctx, budgets, own)
+		}
+	}
+	if held.add(func() (func(), error) { return ceilings.Acquire(ctx, ceiling) }); held.err != nil {
+		held.release()
+		return nil, held.err
+	}
+	return held.release, nil
+}
+
+// awaitRate waits for l.Rate under the name own, and then takes a turn at the highest rate of the ceiling.
+func (l HostLimit) awaitRate(ctx context.Context, budgets *Budgets, own string) error {
+	if l.Rate == (specs.Rate{}) {
+		return nil
+	}
+	await := func(name string, rate specs.Rate) error {
+		const noBurst = 1 // queued requests must not all start together
+		_, err := budgets.Enter(ctx, name, ConnectLimit{Rate: rate, Burst: noBurst}, func(error) {})
+		return err
+	}
+	if err := await(own, l.Rate); err != nil {
+		return err
+	}
+	highest := max(budgets.Ceilings.FindRate(l.nameCeiling()), l.Rate.PerSecond())
+	if common := nameLimit(l.nameCeiling(), highest); common != own {
+		return await(common, specs.Rate{N: 1, Per: max(time.Duration(float64(time.Second)/highest), 1)})
+	}
+	return nil
+}
+
+// heldSlots collects the slots of one request, and keeps the first error.
+type heldSlots struct {
+	meter    *metrics.Meter
+	releases []func() // each may be called repeatedly
+	err      error
+}
+
+// add calls acquire unless an earlier call has failed, and counts its wait.
+func (h *heldSlots) add(acquire func() (release func(), err error)) {
+	if h.err != nil {
+		return
+	}
+	queuedAt := time.Now()
+	release, err := acquire()
+	h.meter.Throttle(time.Since(queuedAt))
+	if h.err = err; err == nil {
+		h.releases = append(h.releases, release)
+	}
+}
+
+func (h *heldSlots) release() {
+	for _, release := range slices.Backward(h.releases) {
+		release()
+	}
+}

@@ -1,0 +1,263 @@
+package pipeline
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+	"unique"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/metrics/rates"
+	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/relink"
+	"github.com/drm-cluster/drm/resources/internal/sample"
+	"github.com/drm-cluster/drm/resources/internal/sink"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
+)
+
+// Kind holds the dependencies that the feeds of one kind share on a node. It must not be copied after first use.
+type Kind struct {
+	Sinks   *sink.Set
+	Book    *state.Book // nil: tokens are not stored
+	Budgets *pacing.Budgets
+	Meter   metrics.Meter
+	Log     *slog.Logger
+	Notices *notice.Notifier // nil: notify has no effect
+
+	Servers limit.Servers // admits the attempts to connect
+}
+
+// DefaultBuffer returns the default of a spec's "buffer" field with the given on_full. Bytes are the usual limit. The
+// number of messages limits only those below 128 bytes, whose bookkeeping takes more memory than their data.
+func DefaultBuffer(onFull string) sink.BufferSpec {
+	return sink.BufferSpec{MaxMessages: 32768, MaxBytes: 4 << 20, OnFull: onFull}
+}
+
+// Config describes the feed of one run.
+type Config struct {
+	Sink     sink.Spec
+	Notify   notice.Spec
+	EmitGaps bool
+	Rules    relink.Rules
+	// Buffer is nil if the source can wait. The kind then calls Flush after each batch, and nothing is sent once the
+	// run has ended, because the next run reads it again.
+	Buffer *sink.BufferSpec
+	// HasGrace lets a feed without Buffer deliver what it has read for a short time after the run has ended.
+	HasGrace bool
+	// Replays means that the source sends unsettled messages again, so that they are not lost when the run ends. See
+	// also Feed.SetReplays.
+	Replays bool
+	// IsReplaySure reports whether an optional move may rely on Replays now. It must neither block nor call the Feed. It
+	// is nil if Replays always holds. Otherwise the feed needs a Buffer or HasGrace.
+	IsReplaySure func() bool
+	// QuotesText means that an item that is text is delivered as a JSON string.
+	QuotesText bool
+	// Address is the attribute that names the source in the log.
+	Address slog.Attr
+	// Acks and OnSettled are told of the sink's progress. Both are optional. OnSettled must neither block nor call the
+	// Feed.
+	Acks      *Acks
+	OnSettled func(position uint64)
+}
+
+// Item is a message on its way to the sink.
+type Item struct {
+	ID          string // empty: <epoch>-<position>
+	Type        string
+	Subject     string
+	Data        []byte
+	ContentType string // detected from Data if empty
+	// Since is a time before which the source has provably not sent the message, or zero. If the message is lost, its
+	// gap begins then. See Watermark.
+	Since time.Time
+}
+
+// Feed delivers the messages of one run to its sink, and reports the run's condition. Messages and gaps are numbered
+// in the order in which they are queued, and a position is such a number. The methods that queue must not be called
+// concurrently if positions are used. All others are safe for concurrent use.
+type Feed struct {
+	Tokens *tokens.Cache // shared by the source and the sink
+	Gauge  Gauge         // of the feed's own connection, if it has one
+
+	kind   *Kind
+	ctx    context.Context // of the run
+	config Config
+	key    cluster.Key
+	epoch  int64
+	node   unique.Handle[string]
+	buffer sink.Buffer[Item]
+	status status
+	pacer  limit.Pacer
+	// observer is told what the rules make of each message, and of all problems. It is nil unless the spec is tried on
+	// a sample.
+	observer *sample.Run
+
+	deliveryCtx context.Context             // see DeliveryContext
+	isOpen      atomic.Pointer[func() bool] // see WatchConnection; nil until then
+	socket      footprint.Socket            // see WatchSocket
+	sinkFails   atomic.Bool                 // the sink is blocked, and not merely slow
+
+	replays                    atomic.Bool
+	discarded                  atomic.Int32
+	queued, settled, abandoned atomic.Uint64           // positions
+	overflowedAt               atomic.Uint64           // the first unsettled position when the full buffer last dropped a message
+	readLag                    atomic.Pointer[readLag] // nil while the connection has caught up
+	lastLost                   uint64                  // a position; used only by the buffer's delivery
+	findings                   findings                // see rules.go
+	blockLoggedAt              *time.Time              // guarded by the buffer's mutex
+}
+
+// Open returns the Feed of a run with the context ctx. The caller must close it.
+func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
+	observer := sample.From(ctx)
+	if observer != nil {
+		config.Buffer = nil // Queue flushes, which keeps the report in order
+	}
+	f := &Feed{kind: k, ctx: ctx, config: config, key: c.Key, epoch: c.Epoch, node: unique.Make(c.Node), Tokens: tokens.NewCache(ctx, k.Book, c)}
+	f.observer, f.pacer = observer, limit.NewPacer(ctx)
+	f.SetReplays(config.Replays)
+	f.Gauge.meter, f.Gauge.kind = &k.Meter, c.Key.Kind
+	f.status.ctx, f.status.publish, f.status.secrets = ctx, c.Report, f.Tokens.Secrets
+	c.Report = f.status.setCondition
+	f.status.notices = k.Notices.Watch(ctx, &c, config.Notify)
+	f.status.report = c.Report
+	f.Tokens.OnCheck, f.Tokens.Rules = f.status.showRefresh, config.Rules
+	if config.Buffer == nil {
+		c.Held = f.extendForGrace(c.Held)
+	}
+	f.deliveryCtx = c.Held
+	f.buffer.OpenFeed(k.Sinks, config.Sink, config.Buffer, c, (*owner)(f))
+	f.buffer.Sink.UseTokens(f.Tokens)
+	f.Tokens.AssignLoginsToSink()
+	f.warnOfSinkName(c.Spec)
+	return f
+}
+
+// SetReplays changes Config.Replays, for a source that shows only later whether it can replay.
+func (f *Feed) SetReplays(replays bool) { f.replays.Store(replays) }
+
+// CloseBuffer flushes the queue for a limited time; see sink.Buffer.Close for completeUntil. Afterwards the kind may
+// acknowledge the messages up to Settled, and store that position.
+func (f *Feed) CloseBuffer(completeUntil *time.Time) { f.buffer.Close(completeUntil) }
+
+// Discarded returns the number of buffered messages that CloseBuffer has left to a replay. They are counted in the
+// metrics, but not shown as lost.
+func (f *Feed) Discarded() int { return int(f.discarded.Load()) }
+
+// ShowDiscardedAsLost shows n messages that a stop has discarded in the status and in a notice.
+func (f *Feed) ShowDiscardedAsLost(n int) { f.recordLoss(n, errStopped) }
+
+// Close ends the feed, after CloseBuffer. It takes the result of the run, and returns it without secrets.
+func (f *Feed) Close(result error) error {
+	f.Gauge.Set("")
+	f.socket.Set(nil)
+	f.observeProblems()
+	f.Tokens.Close()
+	result = f.Tokens.Secrets.HideResult(f.ctx, result)
+	f.status.close(result)
+	return result
+}
+
+// Pace waits for the feed's turn at the CPU if the node is congested. A reader calls it as soon as data has woken it.
+func (f *Feed) Pace() { f.pacer.Pace(f.ctx) }
+
+// CountMessage counts a message from the source. On a congested node, it first waits for the feed's turn at the CPU.
+func (f *Feed) CountMessage() {
+	f.Pace()
+	f.kind.Meter.Receive(f.key.Kind)
+	f.kind.Meter.Rates.Count(f.key, rates.Messages, 1)
+}
+
+// RecordMessage notes the time and size of a message, and copies it to clients that tail the resource.
+func (f *Feed) RecordMessage(at time.Time, subject string, data []byte) {
+	f.socket.CountRead(len(data))
+	f.kind.Meter.Rates.Record(f.key, f.epoch, at, subject, data)
+}
+
+// Observe adds a step that only the kind sees, such as "duplicate", to the report of a sample. On a node it does
+// nothing.
+func (f *Feed) Observe(step, id string, data any) {
+	if f.observer != nil {
+		f.observer.AddData(step, id, data)
+	}
+}
+
+// GenerateID returns the id that the next queued message gets if it has none.
+func (f *Feed) GenerateID() string { return f.formatID(f.Position() + 1) }
+
+func (f *Feed) formatID(position uint64) string { return fmt.Sprintf("%d-%d", f.epoch, position) }
+
+// Push queues an item. It may block, as buffer.on_full says. It returns sink.ErrFull if the item was dropped, which has
+// been accounted for, and another error if the run has ended.
+func (f *Feed) Push(i *Item) error {
+	if f.observer != nil {
+		f.observer.AddItem(i.ID, i.Data)
+	}
+	f.queued.Add(1)
+	if f.config.Buffer == nil && !i.Since.IsZero() { // only a connection that has caught up gives its items a start
+		f.readLag.Store(nil)
+	}
+	return f.buffer.Push(f.ctx, *i)
+}
+
+// Drop accounts for a message that drm has decided not to deliver. reason is one of metrics.DropReasons, cause names
+// the remedy, and since is as in Item.
+func (f *Feed) Drop(reason string, cause error, since time.Time) {
+	f.CountLoss(reason, 1, cause)
+	f.EndGap(sink.Gap{From: since, Reason: cause.Error()})
+}
+
+// CountLoss is Drop for n messages, whose gap the caller queues.
+func (f *Feed) CountLoss(reason string, n int, cause error) {
+	f.kind.Meter.Drop(f.key.Kind, reason, n)
+	f.recordLoss(n, cause)
+}
+
+// Flush delivers the queued messages of a source that can wait. Settled then equals Position, unless the sink has
+// rejected the last messages. Only a later message can show whether they are bad or the sink is, so the source should
+// then read on, without storing its position or confirming it to the server. The error is the cause of the run's end.
+func (f *Feed) Flush() error {
+	if f.config.IsReplaySure != nil { // the source may be unable to replay
+		defer f.trackReadLag()()
+	}
+	return f.buffer.Flush()
+}
+
+// Linger waits up to sink.batch.linger after a batch of n messages, so that the next batch can accumulate at the
+// source.
+func (f *Feed) Linger(n int) { f.buffer.Sink.Linger(f.ctx, n, nil) }
+
+// LastBlocked returns the last time that Push had to wait for room, or the zero time.
+func (f *Feed) LastBlocked() time.Time { return f.buffer.Waited() }
+
+// Position returns the position of the last queued message or gap.
+func (f *Feed) Position() uint64 { return f.queued.Load() }
+
+// Settled returns the position up to which everything is delivered, or is lost and covered by a gap that the sink has.
+func (f *Feed) Settled() uint64 { return f.settled.Load() }
+
+// Abandoned returns the position of the last message that the sink has given up on. It is above Settled while the sink
+// lacks the gap for that message.
+func (f *Feed) Abandoned() uint64 { return f.abandoned.Load() }
+
+// IsSettled reports whether the source may forget everything up to a position.
+func (f *Feed) IsSettled(position uint64) bool { return position <= f.Settled() }
+
+// Log logs a message with the resource's attributes, and hides secrets in errors. A logger for each resource would cost
+// several hundred bytes.
+func (f *Feed) Log(level slog.Level, message string, args ...any) {
+	if !f.kind.Log.Enabled(f.ctx, level) {
+		return
+	}
+	r := slog.NewRecord(time.Now(), level, message, 0) // Logger.Log would walk the stack only to find this line
+	r.AddAttrs(slog.String("kind", f.key.Kind), slog.String("resource", f.key.ID), slog.Int64("epoch", f.epoch), f.config.Address)
+	r.Add(f.Tokens.Secrets.HideArgs(args)...)
+	_ = f.kind.Log.Handler().Handle(f.ctx, r) // there is nowhere to report the error
+}

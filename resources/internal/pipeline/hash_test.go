@@ -1,0 +1,29 @@
+package pipeline
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"strings"
+	"testing"
+
+	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
+)
+
+// The hash is that of the canonical JSON, as in the stored state of every release, also for a lazy document.
+func FuzzHashValue(f *testing.F) {
+	f.Add([]byte(`{"b": [1, 2.50, 1e2, -0, 12345678901234567890, {}, [], null, true], "a<é\u2028": "\n\u007f&", "": {"x": "` + strings.Repeat("y", 5000) + `"}}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		unparsed, err := lazy.ParseJSON(text, 0)
+		if err != nil {
+			return
+		}
+		canonical, _ := expr.Canonical(expr.ParseData(text))
+		sum := sha256.Sum256(canonical)
+		for _, v := range []any{unparsed, expr.ParseData(text)} {
+			if got, want := HashValue(v), hex.EncodeToString(sum[:16]); got != want {
+				t.Errorf("%q as %T: got %s; want %s", text, v, got, want)
+			}
+		}
+	})
+}

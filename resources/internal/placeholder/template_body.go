@@ -1,0 +1,96 @@
+package placeholder
+
+import (
+	"encoding/xml"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+)
+
+// In forms and XML, a value from a server or a message is always escaped, so that it arrives as it came. The author of
+// a spec may have escaped a secret already, or may escape within an expression, and those values are not escaped twice.
+
+// receivedNames lists the variables of placeholders whose values come from a server or a message.
+var receivedNames = []string{"data", "cursor", "next", "resume", "url_from", "token"}
+
+// isReceived reports whether the value of s depends on a server or a message.
+func (s segment[E]) isReceived() bool {
+	return s.expression != nil && slices.ContainsFunc(receivedNames, s.expression.Uses)
+}
+
+// matchesSource reports whether s is an expression in whose source pattern occurs.
+func (s segment[E]) matchesSource(pattern *regexp.Regexp) bool {
+	return s.expression != nil && pattern.MatchString(s.expression.String())
+}
+
+// FillForm is Fill for a URL-encoded form: it escapes the values of fields, unless the spec has escaped them. A
+// placeholder that doesn't follow "name=" may stand for whole fields, and is filled in unchanged. So is an expression
+// that begins another field with a "&" of its own, as in a=1${cursor == "" ? "" : "&b=" + cursor}.
+func (t Template[E]) FillForm(values E, secrets map[string]specs.Secret) (string, error) {
+	inValue, atValue := false, false // the text so far ends within a field's value, and with "="
+	return t.render(values, expr.MaxTextBytes, func(p segment[E]) (string, error) {
+		p.isWhole = atValue
+		text, err := p.fill(values, secrets)
+		if err != nil || text == "" {
+			return "", err
+		}
+		addsField := !p.isWhole && p.expression != nil && strings.HasPrefix(text, "&") && strings.Contains(p.expression.String(), "&")
+		isEscaped := (!p.isReceived() || p.matchesSource(percentEscape)) && isFormEscaped(text)
+		if (p.expression != nil || p.secret != "") && !addsField && inValue && !isEscaped {
+			text = url.QueryEscape(text)
+		}
+		last := strings.LastIndexAny(text, "=&")
+		inValue, atValue = last < 0 && inValue || last >= 0 && text[last] == '=', strings.HasSuffix(text, "=")
+		return text, nil
+	})
+}
+
+var (
+	percentEscape       = regexp.MustCompile(`%[[:xdigit:]]{2}`)
+	escapedAlphanumeric = regexp.MustCompile(`(?i)%(3[0-9]|[46][1-9a-f]|[57][0-9a])`)
+)
+
+// isFormEscaped reports whether text looks like the output of a URL encoder: it has a %XX, decodes to UTF-8, and has
+// no "&", no space and no escaped letter or digit.
+func isFormEscaped(text string) bool {
+	plain, err := url.QueryUnescape(text)
+	return err == nil && len(plain) < len(text) && utf8.ValidString(plain) &&
+		!strings.ContainsAny(text, "& ") && !escapedAlphanumeric.MatchString(text)
+}
+
+// xmlMarkup matches the end of an element, an entity, or the start of an attribute's value.
+var xmlMarkup = regexp.MustCompile(`</|/>|&#?\w+;|\w=\\?["']`)
+
+// FillXML is Fill for an XML document: it escapes values for text, attributes and CDATA sections, unless the spec has
+// escaped them. An expression that writes markup itself, as in ${'<a>' + cursor + '</a>'}, is filled in unchanged.
+func (t Template[E]) FillXML(values E, secrets map[string]specs.Secret) (string, error) {
+	const openCDATA, closeCDATA = "<![CDATA[", "]]>"
+	inCDATA, tail := false, "" // tail ends the text so far, because a marker may span segments
+	return t.render(values, expr.MaxTextBytes, func(p segment[E]) (string, error) {
+		text, err := p.fill(values, secrets)
+		switch {
+		case err != nil, p.text != "", p.matchesSource(xmlMarkup):
+		case inCDATA:
+			text = strings.ReplaceAll(text, closeCDATA, "]]"+closeCDATA+openCDATA+">")
+		case p.isReceived() || !isXMLContent(text):
+			var escaped strings.Builder
+			_ = xml.EscapeText(&escaped, []byte(text)) // a Builder never fails
+			text = escaped.String()
+		}
+		tail = tail[max(0, len(tail)-len(openCDATA)):] + text
+		if opened, closed := strings.LastIndex(tail, openCDATA), strings.LastIndex(tail, closeCDATA); opened != closed {
+			inCDATA = opened > closed
+		}
+		return text, err
+	})
+}
+
+// isXMLContent reports whether text is well-formed as the content of an element.
+func isXMLContent(text string) bool {
+	return xml.Unmarshal([]byte("<content>"+text+"</content>"), new(struct{})) == nil
+}

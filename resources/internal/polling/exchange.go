@@ -1,0 +1,206 @@
+package polling
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/stream"
+)
+
+// exchange is one request of a Loop, with its response.
+type exchange struct {
+	*Loop
+	Question
+	releaseHost func() // releases the host_limit slot; idempotent
+
+	answer   *Answer
+	conn     net.Conn  // on which the response has arrived
+	result   string    // the label under which the request is counted
+	body     io.Reader // decompressed
+	cleanups []func()  // called after the request is canceled
+}
+
+// run sends the request, reads the response to its end, and records metrics. The error is a *Trouble or an error of
+// Question.Events.
+func (x *exchange) run(ctx context.Context) error {
+	timeout, startedAt := limit.WithTimeout(x.connector.Bind(ctx), time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout)), time.Now()
+	defer func() {
+		timeout.Cancel()
+		for _, cleanup := range x.cleanups {
+			cleanup()
+		}
+		x.releaseHost()
+	}()
+	var err error
+	footprint.Apart(func() { err = x.doRequest(timeout) }) // a goroutine that reads a stream keeps a small stack
+	timeout.Stop()
+	x.timedOut = fence.Ended(timeout)
+	if err != nil {
+		failure, ok := errors.AsType[*Trouble](err)
+		if !ok {
+			failure = toTrouble(pipeline.ClassifyError(explainInterruption(timeout, err)))
+		}
+		return x.countFailure(time.Since(startedAt), failure)
+	}
+	x.set.o.Meter.Poll(x.claim.Key.Kind, x.result, time.Since(startedAt))
+	if !x.answer.Streamed {
+		limit.PaceStep(ctx) // before the response is parsed
+		return nil
+	}
+	x.releaseHost()
+	if x.stream.Memory != nil {
+		x.stream.Memory.Release() // a probe may have acquired it
+	}
+	if x.stream.Feed != nil {
+		x.stream.Feed.WatchSocket(x.conn)
+	}
+	x.set.o.Meter.Connect(x.claim.Key.Kind, metrics.ConnectOK)
+	defer limit.FindProcessor(ctx).Continue(ctx)
+	return x.readStream(x.Question, x.body, timeout.Cancel)
+}
+
+// countFailure records a failed request in the metrics, and returns failure.
+func (x *exchange) countFailure(took time.Duration, failure *Trouble) error {
+	x.set.o.Meter.Poll(x.claim.Key.Kind, x.result, took)
+	if x.isStreaming() {
+		x.set.o.Meter.Connect(x.claim.Key.Kind, failure.classify().Result)
+	}
+	return failure
+}
+
+// timeoutError is the error for an expired timeout of the given length.
+type timeoutError cluster.Duration
+
+func (e timeoutError) Error() string {
+	return fmt.Sprintf("no complete response within %s (timeout)", time.Duration(e))
+}
+
+// doRequest sends the request and checks the status. It reads the body unless the response is a stream.
+func (x *exchange) doRequest(ctx context.Context) error {
+	// RFC 9110, section 13.1.2: for a method other than GET, a matching validator makes the request fail.
+	if !x.spec.Conditional || x.spec.Method != http.MethodGet || x.isStreaming() {
+		x.Validators = Validators{}
+	}
+	x.result = metrics.PollFailed
+	startedAt := time.Now()
+	defer x.connector.EndTurn(&pipeline.Failure{}) // unless a response has ended it
+	resp, err := x.fetch(x.bindHostSlot(ctx))
+	if err != nil {
+		return err
+	}
+	x.connector.EndTurn(&pipeline.Failure{Status: resp.Status})
+	x.cleanups = append(x.cleanups, func() { _ = resp.Body.Close() })
+	x.answer = &Answer{
+		URL: resp.URL, Status: resp.Status, Header: resp.Header, Validators: parseValidators(resp.Header),
+		Asked: x.spec.requestedDelay(resp.Header, resp.Status, time.Now()),
+	}
+	x.result, x.conn = metrics.PollResult(resp.Status), resp.Conn
+	switch notModified := resp.Status == http.StatusNotModified; {
+	case notModified && x.Validators != Validators{}:
+		x.answer.Unchanged = true
+	case notModified || !specs.HasStatus(x.spec.SuccessStatus, resp.Status):
+		failure := x.rejectStatus(x.answer, resp.Bare, readErrorBody(resp))
+		x.connector.RecordResponse(httpx.HostOf(x.URL), failure.classify())
+		return failure
+	case resp.Status == http.StatusNoContent && x.isStreaming():
+		failure := newTrouble("open the stream of %s: the server responded 204 No Content, which asks clients not to reconnect", x.spec.Secrets.RedactURL(x.URL))
+		failure.Asked = max(x.answer.Asked, time.Duration(x.spec.Interval))
+		return failure
+	}
+	if x.connector.RecordResponse(httpx.HostOf(x.URL), nil); x.answer.Unchanged {
+		return nil
+	}
+	x.serverTime += time.Since(startedAt)
+	if err := x.openBody(ctx, resp); err != nil {
+		x.result = metrics.PollFailed
+		return fmt.Errorf("read the response of %s: %w", x.spec.Secrets.RedactURL(x.URL), explainInterruption(ctx, err))
+	}
+	if a := x.answer; !a.Streamed && !resp.Bare && x.rules.MatchResponse(a.Status, a.Header, a.Body) {
+		return x.rejectStatus(a, false, a.Body)
+	}
+	return nil
+}
+
+// fetch sends the request. It asks for server-sent events only if the last response had them, or if the server responds
+// 406 to a request without Accept. Always asking would turn polling into streaming on servers that offer both.
+func (x *exchange) fetch(ctx context.Context) (*httpclient.Response, error) {
+	r := httpclient.Request{
+		Method: x.spec.Method, URL: x.URL, Body: x.Body, Redirects: maxRedirects,
+		Header: http.Header{"Accept-Encoding": {"gzip"}}, Default: http.Header{"User-Agent": {x.set.o.Agent}},
+		Finite: x.Events == nil || x.stream.Mode == stream.Never || x.stream.Finite && !x.isStreaming(),
+	}
+	r.Header.Set(cluster.FenceHeader, strconv.FormatInt(x.claim.Epoch, 10))
+	for name, value := range map[string]string{"Last-Event-ID": x.LastID, "If-None-Match": x.ETag, "If-Modified-Since": x.LastModified} {
+		if value != "" {
+			r.Header.Set(name, value)
+		}
+	}
+	if x.Prepare != nil {
+		if err := x.Prepare(&r); err != nil {
+			return nil, newTrouble("poll: %w", err)
+		}
+	}
+	if json.Valid(r.Body) {
+		r.Default.Set("Content-Type", "application/json")
+	}
+	if x.stream.Framing != stream.SSE {
+		resp, err := x.poster.Fetch(ctx, r)
+		if err != nil || resp.Status != http.StatusNotAcceptable || x.Events == nil || x.stream.Mode != stream.Auto || x.spec.Headers.Has("Accept") {
+			return resp, err
+		}
+		_ = resp.Body.Close()
+	}
+	acceptEvents(r.Default)
+	return x.poster.Fetch(ctx, r)
+}
+
+// openBody detects whether a successful response is a stream, and reads the body if it is not.
+func (x *exchange) openBody(ctx context.Context, resp *httpclient.Response) (err error) {
+	x.body, err = decompressBody(resp)
+	if err != nil {
+		return err
+	}
+	if x.Events != nil {
+		probe, err := x.stream.Detect(resp.Header)
+		if err != nil {
+			return err
+		}
+		if probe {
+			x.releaseHost()
+			body, stop := x.stream.Probe(ctx, x.body, x.spec.streamLimits(), func() error {
+				return x.awaitTurn(ctx, int(x.spec.MaxBody), false)
+			})
+			x.body, x.cleanups = body, append(x.cleanups, stop)
+		}
+		x.answer.Streamed = x.isStreaming()
+	}
+	if !x.answer.Streamed {
+		x.answer.Body, err = x.readBody(ctx, resp.Header)
+		x.stream.Finite = err == nil
+	}
+	return err
+}
+
+// explainInterruption returns the cause of ctx instead of err if err only reports that ctx has ended.
+func explainInterruption(ctx context.Context, err error) error {
+	if ended := ctx.Err(); ended != nil && errors.Is(err, ended) {
+		return fmt.Errorf("poll: %w", fence.PreferCause(ctx, err))
+	}
+	return err
+}

@@ -1,0 +1,147 @@
+package polling
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/specs/secrets"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/relink"
+	"github.com/drm-cluster/drm/resources/internal/stream"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
+)
+
+// Loop performs the polls of one run sequentially and reports the resource's condition. It is not safe for concurrent
+// use.
+type Loop struct {
+	set        *Set
+	ctx        context.Context // no new work starts after it ends
+	claim      cluster.Claim   // with Spec cleared
+	spec       *Spec
+	poster     *httpclient.Poster
+	secrets    *secrets.Set
+	rules      relink.Rules
+	group      string // the host_limit group
+	schedule   *schedule
+	nextPollAt time.Time
+	triggers   triggers
+	queueTime  time.Duration // spent waiting for host_limit in the current poll
+	// spent waiting for response headers; not counted as slow, because a long poll is held open
+	serverTime  time.Duration
+	slowPolls   int                // consecutive polls that took longer than the interval
+	condition   cluster.Condition  // the reported condition, apart from sink errors
+	sinkBlocked bool               // the last attempt to write to the sink failed
+	hasReported bool               // a condition has been reported since the initial one
+	connector   pipeline.Connector // admits each request, and decides when a stream is reconnected
+	stream      *stream.Stream
+	timedOut    bool // the last request has done so
+}
+
+// Outcome is the result of a poll that did not fail.
+type Outcome struct {
+	Err   error         // why the poll was only partly successful; nil if it was complete
+	Asked time.Duration // see Answer.Asked
+}
+
+// Loop returns the Loop for a run that starts now. It does not connect. spec must have passed Check.
+func (s *Set) Loop(ctx context.Context, spec *Spec, c cluster.Claim, last Last) *Loop {
+	return s.StreamLoop(ctx, spec, c, last, stream.New(new(stream.Defaults()), ""))
+}
+
+// StreamLoop is like Loop, for a built-in kind that configures streams and stores their state.
+func (s *Set) StreamLoop(ctx context.Context, spec *Spec, c cluster.Claim, last Last, events *stream.Stream) *Loop {
+	now := time.Now()
+	l := &Loop{
+		set: s, ctx: ctx, claim: c, spec: spec, group: spec.hostGroupName(), schedule: newSchedule(spec, c, now), condition: cluster.Condition{State: control.StateReady},
+		stream: events,
+		poster: s.o.Clients.Open(&httpclient.Target{Endpoint: spec.Endpoint}, spec.Network, 0),
+	}
+	l.connector = pipeline.Connector{Kind: &s.kind, Key: c.Key, Reporter: (*reporter)(l), Backoff: events.Reconnect.Pauses(l.schedule.failures)}
+	if events.Gauge == nil {
+		events.Gauge = pipeline.NewGauge(&s.o.Meter, c.Key.Kind)
+	}
+	l.claim.Spec, l.claim.Past = nil, nil // avoid holding thousands of specs in memory twice
+	l.schedule.immediate = l.isStreaming()
+	l.nextPollAt, l.triggers.notBefore = l.schedule.firstPollAt(now, last), last.Until
+	if c.Past != nil && c.Past.State == control.StateThrottled {
+		l.triggers.notBefore = l.nextPollAt
+	}
+	switch {
+	case l.isStreaming() && (c.Past == nil || c.Past.Attempts == 0):
+		l.condition.State = control.StateConnecting
+	case c.Past != nil:
+		l.condition = *c.Past
+		l.condition.NextTry, l.condition.Complete = l.nextPollAt, nil
+	}
+	l.report(l.condition)
+	return l
+}
+
+// UseTokens makes the polls share the tokens and secrets of the run. Call it before the first poll.
+func (l *Loop) UseTokens(cache *tokens.Cache) {
+	l.poster.UseTokens(cache)
+	l.secrets, l.connector.Secrets, l.rules = cache.Secrets, cache.Secrets, cache.Rules
+}
+
+// Run calls poll on schedule. It returns the cause when the context ends, or the first error of poll that is not a
+// *Trouble. Each poll runs on a temporary goroutine, so that idle loops keep small stacks.
+func (l *Loop) Run(poll func(began time.Time) (Outcome, error)) error {
+	defer l.closeStream()
+	defer l.describeHostLimit().Join(l.set.o.Budgets)()
+	for {
+		if err := l.awaitPoll(); err != nil {
+			return err
+		}
+		var err error
+		footprint.Apart(func() { err = l.pollAndAnswer(poll) })
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// Poll calls poll once, reports the resulting condition, and schedules the next poll. A *Trouble is reported and
+// retried. Any other error is returned and ends the run.
+func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
+	began := time.Now()
+	l.queueTime, l.serverTime, l.connector.PausedFor = 0, 0, 0
+	o, err := poll(began)
+	now := time.Now()
+	failure, failed := errors.AsType[*Trouble](err)
+	l.triggers.notBefore = began.Add(max(time.Duration(l.spec.MinInterval), o.Asked))
+	switch {
+	case l.ctx.Err() != nil:
+		return fence.Cause(l.ctx)
+	case err != nil && !failed:
+		return l.secrets.HideError(err)
+	case l.isStreaming():
+		limit.FindProcessor(l.ctx).Run(l.ctx, func() { l.scheduleReconnect(failure) })
+		return nil
+	case failed:
+		if failure.Progressed {
+			l.schedule.failures = 0
+		}
+		l.nextPollAt = l.schedule.afterFailure(now, failure.Asked)
+		if failure.Asked > 0 || failure.State == control.StateThrottled {
+			l.triggers.notBefore = l.nextPollAt
+		}
+		limit.FindProcessor(l.ctx).Run(l.ctx, func() {
+			l.logAndSetCondition(cluster.Condition{State: failure.State, Err: failure, Attempts: l.schedule.failures, NextTry: l.nextPollAt})
+		})
+		return nil
+	}
+	l.nextPollAt = l.schedule.afterSuccess(began, now, o.Asked)
+	condition := cluster.Condition{State: control.StatePartial, Err: o.Err}
+	if o.Err == nil {
+		condition = l.checkPollDuration(now.Sub(began) - l.serverTime - l.connector.PausedFor)
+	}
+	l.logAndSetCondition(condition)
+	return nil
+}

@@ -1,0 +1,149 @@
+// Package polling polls external HTTP servers within their rate limits, for the built-in kinds.
+//
+//	Loop ─▶ schedule ─▶ the kind's poll ─▶ Loop.Ask: host limit ─▶ conditional request ─▶ unchanged, or body
+//	            ▲                                                          │
+//	            └──────────────── delay that the server requests ◀─────────┘
+//
+// The package guarantees:
+//   - A resource's poll times depend only on its name and the clock. Thousands of resources with the same interval are
+//     spread over it, whichever nodes hold them. Polls that are overdue after a failover are made within seconds, also
+//     spread out.
+//   - A Loop has one request in flight at a time. A node sends at most host_limit.concurrency concurrent requests to a
+//     host, and the cluster stays within host_limit.rate. Poll times that pass meanwhile are skipped, not made up for.
+//   - Requests take turns at each server (limit.Window), and timeout begins with the turn.
+//   - A streaming response releases its host slot, and is reconnected like any connection (pipeline.Connector).
+//   - A delay that the server requests with Retry-After, X-RateLimit-Reset or X-Poll-Interval is honored, up to
+//     retry_after_max. A failing server is polled with exponential backoff.
+//   - A body never has more than max_body, even after decompression. Large bodies of the built-in kinds take turns
+//     (footprint.Bodies), and none is discarded for lack of memory.
+//   - If polls cannot keep up with the interval, the status reports that and names the setting to change.
+//   - Errors contain no secret and no query of a URL.
+package polling
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+)
+
+// maxRedirects is the maximum number of redirects that a GET follows.
+const maxRedirects = 5
+
+// Options holds the dependencies that a node's polling resources share. Clients is required.
+type Options struct {
+	Clients *httpclient.Clients
+	Budgets *pacing.Budgets // if nil, the node assumes that it is alone
+	Agent   string          // the default User-Agent, such as drm/1.2.0
+	Meter   metrics.Meter
+	Log     *slog.Logger // nil disables logging
+}
+
+// Set holds the state that a node's polling resources share, and creates their Loops. It is safe for concurrent use.
+type Set struct {
+	o    Options
+	kind pipeline.Kind // for the Loops' Connectors
+}
+
+// NewSet returns a Set.
+func NewSet(o Options) *Set {
+	if o.Log == nil {
+		o.Log = slog.New(slog.DiscardHandler)
+	}
+	if o.Budgets == nil {
+		o.Budgets = pacing.NewBudgets(func() int { return 1 }, o.Meter)
+	}
+	return &Set{o: o, kind: pipeline.Kind{Budgets: o.Budgets, Meter: o.Meter}}
+}
+
+// Spec holds the request and schedule fields that all polling kinds share. Start from Defaults.
+type Spec struct {
+	httpclient.Endpoint
+
+	Method  string         `json:"method" oneof:"GET POST"`
+	Body    string         `json:"body"` // for a POST
+	Network egress.Network `json:"network"`
+
+	Interval    cluster.Duration `json:"interval" min:"100ms" max:"8760h"`
+	MinInterval cluster.Duration `json:"min_interval" min:"100ms" max:"8760h"` // also the shortest delay after a failure
+	// maximum random delay of each poll, as a fraction of the interval
+	Jitter float64 `json:"jitter"`
+	// derive the offset within the interval from the resource's name
+	Splay bool `json:"splay"`
+	// poll at whole multiples of the interval; overrides Splay
+	Align   bool        `json:"align"`
+	Backoff backoffSpec `json:"backoff"`
+
+	// per request, from getting a host slot to the end of the body
+	Timeout     cluster.Duration `json:"timeout" min:"100ms" max:"1h"`
+	Conditional bool             `json:"conditional"` // send back ETag and Last-Modified
+	// do not poll while the last response is fresh
+	RespectCacheControl bool             `json:"respect_cache_control"`
+	RetryAfterMax       cluster.Duration `json:"retry_after_max" min:"0s" max:"8760h"`
+	SuccessStatus       []specs.Statuses `json:"success_status"`
+	MaxBody             specs.Size       `json:"max_body" min:"1B" max:"256MiB"` // decompressed
+	HostLimit           hostLimitSpec    `json:"host_limit"`
+}
+
+// backoffSpec configures the delay after consecutive failures. The delay starts at the shorter of the interval and Max,
+// and grows up to the longer.
+type backoffSpec struct {
+	Multiplier float64          `json:"multiplier"`
+	Max        cluster.Duration `json:"max" min:"100ms" max:"8760h"`
+}
+
+// hostLimitSpec is the "host_limit" field, which limits the requests to one host.
+type hostLimitSpec struct {
+	// shares the limit; empty means the host and port of url
+	Group string `json:"group"`
+	// requests of the whole cluster; empty means unlimited
+	Rate        specs.Rate `json:"rate"`
+	Concurrency int        `json:"concurrency" min:"1" max:"10000"` // concurrent requests per node
+}
+
+// Defaults returns the defaults of the fields that a spec omits.
+func Defaults() Spec {
+	return Spec{
+		Method:        http.MethodGet,
+		Interval:      cluster.Duration(time.Minute),
+		MinInterval:   cluster.Duration(time.Second),
+		Jitter:        0.1,
+		Splay:         true,
+		Backoff:       backoffSpec{Multiplier: 2, Max: cluster.Duration(15 * time.Minute)},
+		Timeout:       cluster.Duration(30 * time.Second),
+		Conditional:   true,
+		RetryAfterMax: cluster.Duration(24 * time.Hour),
+		SuccessStatus: specs.StatusesOf("2xx"),
+		MaxBody:       10 << 20,
+		HostLimit:     hostLimitSpec{Concurrency: 2},
+	}
+}
+
+// Check validates the fields without accessing files or the network.
+func (s *Spec) Check() error {
+	return errors.Join(
+		s.Network.Check(),
+		s.Endpoint.Check(&s.Network, "Accept-Encoding", "If-Modified-Since", "If-None-Match"),
+		specs.WrongIf(s.Body != "" && s.Method != http.MethodPost, "body", `is given, but method is not "POST"`),
+		specs.WrongIf(s.Interval < s.MinInterval, "interval", fmt.Sprintf("is below min_interval, which is %s", time.Duration(s.MinInterval))),
+		specs.WrongIf(s.Jitter < 0 || s.Jitter > 1, "jitter", "is out of range; it must be from 0 to 1"),
+		specs.WrongIf(s.Backoff.Multiplier < 1 || s.Backoff.Multiplier > 100, "backoff.multiplier", "is out of range; it must be from 1 to 100"),
+		specs.WrongIf(len(s.SuccessStatus) == 0, "success_status", `is empty; list the statuses to accept, such as ["2xx"]`),
+	)
+}
+
+// hostGroupName returns the group under which host_limit applies.
+func (s *Spec) hostGroupName() string {
+	return cmp.Or(s.HostLimit.Group, httpx.HostOf(s.URL))
+}

@@ -1,0 +1,101 @@
+package polling
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/drm-cluster/drm/metrics/rates"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+)
+
+// Validators are the values of a response that make the next request conditional (RFC 9110, section 8.8). They are sent
+// back unchanged.
+type Validators struct {
+	ETag         string `json:"etag,omitempty"`
+	LastModified string `json:"last_modified,omitempty"`
+}
+
+// maxValidator is the size limit of a stored validator, in bytes. Dropping a longer one only costs a full response.
+const maxValidator = 1 << 10
+
+// parseValidators returns the validators in h that are reliable and safe to send back.
+func parseValidators(h http.Header) Validators {
+	if modified := h.Get("Last-Modified"); modified != "" && modified == h.Get("Date") && h.Get("ETag") == "" {
+		return Validators{} // the content may change again within that second (RFC 9110, section 8.8.2.2)
+	}
+	kept := func(name string) string {
+		if v := h.Get(name); len(v) <= maxValidator && httpx.IsHeaderValue(v) {
+			return v
+		}
+		return ""
+	}
+	return Validators{ETag: kept("ETag"), LastModified: kept("Last-Modified")}
+}
+
+// Answer is a response whose status is in success_status, or a 304 to a conditional request.
+type Answer struct {
+	URL        *url.URL // the final URL, after redirects
+	Status     int
+	Header     http.Header
+	Body       []byte
+	Unchanged  bool // the response was a 304 and has no body
+	Streamed   bool // the response was a stream, which was passed to Question.Events
+	Validators Validators
+	Asked      time.Duration // the delay that the server requests before the next poll; 0 if none
+}
+
+// Headers returns the headers as expressions see them: names in lower case, and repeated values joined by commas.
+func (a *Answer) Headers() map[string]string { return httpx.FlattenHeader(a.Header) }
+
+// Question describes a request for Ask.
+type Question struct {
+	URL  string // the spec's URL with its secrets filled in, or a URL from the server
+	Body []byte // for a POST
+	Validators
+	// Events is called with each batch of events, possibly empty, while a streaming response lasts. If Events is nil, a
+	// stream is read as an ordinary body.
+	Events func([]Event) error
+	LastID string // sent as Last-Event-ID
+	// Prepare, if not nil, may change the request once the limits have admitted it, as for a signature with the time.
+	Prepare func(*httpclient.Request) error
+}
+
+// Get is like Ask, with the spec's body and without streaming.
+//
+// Deprecated: Use Ask.
+func (l *Loop) Get(ctx context.Context, url string, v Validators) (*Answer, error) {
+	return l.Ask(ctx, Question{URL: url, Body: []byte(l.spec.Body), Validators: v})
+}
+
+// Address returns the spec's URL with its secrets filled in. The error is a *Trouble.
+//
+// Deprecated: Use the method Address of the Spec.
+func (l *Loop) Address() (string, error) {
+	to, err := l.spec.Address()
+	if err != nil {
+		return "", newTrouble("poll: %w", err)
+	}
+	return to, nil
+}
+
+// Ask makes a request when the limits admit it. Its error is a *Trouble, an error of q.Events, or the cause of ctx.
+func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
+	x := &exchange{Loop: l, Question: q, releaseHost: func() {}}
+	disconnect, err := x.admit(ctx)
+	if err == nil {
+		defer disconnect()
+		err = x.run(ctx)
+	}
+	if cause := fence.Cause(ctx); cause != nil && (err != nil || !x.outlastsStop()) {
+		return nil, cause
+	}
+	if err != nil {
+		l.set.o.Meter.Rates.Count(l.claim.Key, rates.Errors, 1)
+		return nil, err
+	}
+	return x.answer, nil
+}

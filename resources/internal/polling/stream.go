@@ -1,0 +1,85 @@
+package polling
+
+import (
+	"cmp"
+	"errors"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/stream"
+)
+
+// Event is a server-sent event, or one line of a stream of JSON Lines.
+type Event = stream.Event
+
+// isStreaming reports whether the responses are streams. The Loop then keeps a connection open and doesn't poll.
+func (l *Loop) isStreaming() bool { return l.stream.Framing != "" }
+
+// deliveryError wraps an error of Question.Events, which Ask returns unchanged.
+type deliveryError struct{ error }
+
+// readStream passes the events of a response to q.Events until the stream ends. It returns nil if the server closed it.
+func (l *Loop) readStream(q Question, body io.Reader, abort func()) error {
+	l.stream.LastID = q.LastID
+	footprint.Apart(func() { l.connector.ShowConnected() }) // the reading goroutine keeps a small stack
+	err := l.stream.Read(body, l.spec.streamLimits(), abort, func(events []Event) error {
+		var err error
+		footprint.Apart(func() { err = q.Events(events) })
+		if err != nil {
+			return deliveryError{err}
+		}
+		return nil
+	})
+	if failed, ok := errors.AsType[deliveryError](err); ok {
+		return failed.error
+	}
+	if errors.Is(err, stream.ErrClosed) {
+		return nil
+	}
+	failure := newTrouble("read the stream of %s: %w", l.spec.Secrets.RedactURL(q.URL), err)
+	if errors.Is(err, stream.ErrSilent) {
+		failure.State = control.StateSilent
+	}
+	return failure
+}
+
+// scheduleReconnect reports why a stream is not open, and sets the time of the next attempt. failure is nil if the
+// server closed the stream.
+func (l *Loop) scheduleReconnect(failure *Trouble) {
+	failure = cmp.Or(failure, newTrouble("%w", stream.ErrClosed))
+	f := &pipeline.Failure{State: failure.State, Retry: failure.classify().Retry, MinDelay: failure.Asked, Err: failure}
+	l.stream.DescribeEnd(f, time.Duration(l.spec.RetryAfterMax))
+	c := l.connector.ScheduleRetry("connection lost", f)
+	l.nextPollAt, c.Err = c.NextTry, l.secrets.HideError(c.Err)
+	l.setCondition(c)
+}
+
+// acceptEvents adds the headers with which a browser's EventSource asks for server-sent events.
+func acceptEvents(header http.Header) {
+	header.Set("Accept", stream.MediaType)
+	header.Set("Cache-Control", "no-cache")
+}
+
+// countConnection moves the stream to a state in the connection metrics. The empty state removes it.
+func (l *Loop) countConnection(state string) {
+	switch {
+	case !l.isStreaming():
+		state = ""
+	case state == control.StateThrottled:
+		state = control.StateBackingOff
+	}
+	l.stream.Gauge.Set(state)
+}
+
+// closeStream reports until when the stream's events were delivered, which is where the next run's gap begins.
+func (l *Loop) closeStream() {
+	if gap := l.stream.Gap; gap != nil {
+		l.condition.Complete = new(gap.From)
+		l.claim.Report(l.condition)
+	}
+	l.countConnection("")
+}

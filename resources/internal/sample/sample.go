@@ -1,0 +1,189 @@
+// Package sample runs a spec on saved responses or messages, for drm validate --sample.
+//
+// A kind runs its ordinary code, and only the ends are replaced: package httpclient passes its requests to Run.Respond,
+// package sink records what it has encoded, and etcd is a store that keeps nothing. In between, the Run is the observer
+// of a pipeline.Feed. All of them find the Run in their context. The spec's expressions are observed (expressions.go),
+// and its secrets are replaced (secrets.go). Each kind has a file sample.go that registers how it is driven.
+package sample
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+)
+
+// Input is a valid spec and the samples for it.
+type Input struct {
+	Key     cluster.Key
+	Spec    []byte
+	Samples [][]byte                                      // the contents of the files, in order
+	Kinds   []string                                      // that a source may list
+	Check   func(kind string, spec json.RawMessage) error // validates a spec that a source lists
+}
+
+// Step is one entry of the report. docs/reference/commands.md lists the types.
+type Step struct {
+	Type       string   `json:"type"`
+	ID         string   `json:"id,omitempty"`
+	Field      string   `json:"field,omitempty"`
+	Text       string   `json:"text,omitempty"`
+	Expression string   `json:"expression,omitempty"`
+	Saw        []string `json:"saw,omitempty"` // the expression's variables, as "name = JSON"
+	Headers    []string `json:"headers,omitempty"`
+	Data       string   `json:"data,omitempty"`
+
+	cause    error // of a failed expression
+	optional bool  // the step is left out unless it becomes an Error
+}
+
+// The types of the steps that describe a problem.
+const (
+	Error   = "error"
+	Warning = "warning"
+)
+
+// ErrEnd is the error of a request for which the samples have no response. It is not a failure.
+var ErrEnd = errors.New("the sample has ended")
+
+// Run is the state of one call of Try. Add, Warn and Fail do nothing on a nil *Run. A Run is not safe for
+// concurrent use: the sink works only while the kind waits for it.
+type Run struct {
+	Input // Samples holds those that are not used yet
+	Claim cluster.Claim
+	Book  *state.Book
+
+	RequestType string   // the Step.Type of the next request
+	NextType    string   // replaces RequestType after a response, unless it is empty
+	Fallback    []byte   // the response once Samples is empty, or nil for ErrEnd
+	Unknown     []string // variables of expressions whose real values are not available
+
+	fields  []field
+	secrets []string
+
+	steps    []*Step
+	seen     map[string]bool             // see IsFirst
+	hadValue map[string]bool             // by field, whether any result was not nil
+	suspects map[string]*expr.Evaluation // by field, the last evaluation whose result a kind may refuse
+}
+
+var drivers = map[string]func(context.Context, *Run) error{}
+
+// Register sets the function that drives a kind through the samples. Call it during initialization.
+func Register(kind string, drive func(context.Context, *Run) error) { drivers[kind] = drive }
+
+type contextKey struct{}
+
+// From returns the Run that ctx belongs to, or nil on a node. ctx may be nil.
+func From(ctx context.Context) (r *Run) {
+	if ctx != nil {
+		r, _ = ctx.Value(contextKey{}).(*Run)
+	}
+	return r
+}
+
+// Try runs the samples through a spec, and returns what happened. The error means that the kind takes no samples.
+func Try(ctx context.Context, in Input) ([]*Step, error) {
+	drive := drivers[in.Key.Kind]
+	if drive == nil {
+		return nil, fmt.Errorf("the kind %s can't be tried on a sample; these can: %s", in.Key.Kind, strings.Join(slices.Sorted(maps.Keys(drivers)), ", "))
+	}
+	r := &Run{
+		Input: in, Book: state.New(emptyStore{}, state.Options{}), RequestType: "request", Unknown: []string{"secret"},
+		seen: map[string]bool{}, hadValue: map[string]bool{}, suspects: map[string]*expr.Evaluation{},
+	}
+	r.Samples = slices.Clone(in.Samples)
+	//nolint:forbidigo // cluster.Claim and httpclient.Poster are released
+	ctx, cancel := context.WithCancel(context.WithValue(ctx, contextKey{}, r))
+	r.Claim = cluster.Claim{
+		Key: in.Key, Spec: r.replaceSecrets(), Epoch: 1, Node: "sample", Held: ctx, Change: cluster.ChangeNew, Report: func(cluster.Condition) {},
+	}
+	var book sync.WaitGroup
+	book.Go(func() { _ = r.Book.Run(ctx) }) // it always returns nil
+	r.Fail(drive(ctx, r))
+	cancel()
+	book.Wait()
+	r.warnOfNilFields()
+	return r.listSteps(), nil
+}
+
+// Add appends a step to the report.
+func (r *Run) Add(s Step) {
+	if r != nil {
+		r.steps = append(r.steps, new(s)) // a copy, so that s doesn't escape if r is nil
+	}
+}
+
+// AddData is Add for a step about a parsed value or, as a []byte, about a message.
+func (r *Run) AddData(stepType, id string, data any) {
+	if raw, ok := data.([]byte); ok {
+		r.Add(Step{Type: stepType, ID: id, Data: string(raw)})
+	} else {
+		r.Add(Step{Type: stepType, ID: id, Data: formatValue(data)})
+	}
+}
+
+// AddItem records an item that is queued for the sink. id is empty if the sink generates it.
+func (r *Run) AddItem(id string, data []byte) {
+	r.AddData("item", id, data)
+	if id != "" && !r.IsFirst("item "+id) {
+		r.Warn(errors.New("an earlier item has the same id; both are delivered, but a receiver that deduplicates discards this one"))
+	}
+}
+
+// IsFirst reports whether this is its first call with key.
+func (r *Run) IsFirst(key string) bool {
+	first := !r.seen[key]
+	r.seen[key] = true
+	return first
+}
+
+// Warn records a problem that loses no message, unless err is nil or already recorded as an expression's.
+func (r *Run) Warn(err error) {
+	if r != nil && err != nil && r.findFailure(err) == nil {
+		r.Add(Step{Type: Warning, Text: err.Error()})
+	}
+}
+
+// Fail records an error, unless it is nil or ErrEnd. If an expression has caused it, the expression's step becomes the
+// error. So the kind's own code decides which failures of expressions count.
+func (r *Run) Fail(err error) {
+	if r == nil || err == nil || errors.Is(err, ErrEnd) {
+		return
+	}
+	if s := r.findFailure(err); s != nil {
+		s.Type, s.Text = Error, s.cause.Error()
+	} else {
+		r.Add(r.describeError(err))
+	}
+}
+
+// findFailure returns the step of the failed expression that has caused err, or nil.
+func (r *Run) findFailure(err error) *Step {
+	for _, s := range slices.Backward(r.steps) {
+		if s.cause != nil && errors.Is(err, s.cause) {
+			return s
+		}
+	}
+	return nil
+}
+
+// listSteps returns the report, without secrets and with each warning only once.
+func (r *Run) listSteps() (steps []*Step) {
+	for _, s := range r.steps {
+		if s.Type == Warning && (s.optional || !r.IsFirst("warning "+s.Field+s.Text)) {
+			continue
+		}
+		r.hideSecrets(s)
+		steps = append(steps, s)
+	}
+	return steps
+}

@@ -1,0 +1,314 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/stall"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/sample"
+)
+
+// BufferSpec is the "buffer" field of a resource's spec.
+type BufferSpec struct {
+	MaxMessages int        `json:"max_messages" min:"1" max:"1000000"`
+	MaxBytes    specs.Size `json:"max_bytes" min:"1B" max:"1GiB"`
+	OnFull      string     `json:"on_full" oneof:"block drop_oldest drop_newest disconnect"`
+}
+
+// Values of BufferSpec.OnFull, the policy for a message that arrives while the buffer is full.
+const (
+	FullBlock      = "block"       // Push blocks until there is room, so its caller stops reading
+	FullDropOldest = "drop_oldest" // drop the oldest queued message
+	FullDropNewest = "drop_newest" // drop the new message
+	FullDisconnect = "disconnect"  // drop the new message; the caller disconnects and reconnects later
+)
+
+// Owner is the interface through which a Buffer calls back into its resource. No method may call Push, and a method
+// that is called with the Buffer locked must not block.
+type Owner[T any] interface {
+	Size(*T) int                       // returns the bytes that a queued item occupies
+	Origin() Message                   // returns the Source, Epoch and Node common to all messages
+	Fill(*Message, *T) bool            // completes the message from the item; false skips the item
+	Missed(Gap) bool                   // is notified of a gap; false hides the gap from the sink
+	Dropped(reason string, number int) // must not block: the Buffer may be locked
+	Refused(*RefusedError)             // logs messages that the sink refused; calls are rate limited
+	Report(cluster.Condition)          // must only publish the resource's condition: the Buffer is locked
+	Sent(seq uint64)                   // is notified that all messages up to seq are delivered or abandoned
+}
+
+// feedOwner is all that a Buffer needs from its resource, which accounts for every message. The pipeline of the
+// built-in kinds implements it.
+type feedOwner[T any] interface {
+	Owner[T]
+	// Since returns the earliest time at which the source may have sent an item, or the zero time if that is unknown.
+	Since(item *T, arrivedAt time.Time) time.Time
+	// Lost receives the sequence numbers of messages that the buffer dropped or the sink abandoned. It is called before
+	// Sent covers those numbers.
+	Lost(first, last uint64)
+	// Abandoned is called for all messages that the sink abandons, unlike Owner.Refused.
+	Abandoned(*RefusedError)
+	// DeadLettered is called with the reason when messages have become dead letters.
+	DeadLettered(error)
+	// MayBlock reports whether Owner.Sent may block. If not, Origin, Fill and Sent may be called with the Buffer locked,
+	// and Fill more than once for an item, which it must not skip.
+	MayBlock() bool
+	// MeasureMemory returns the bytes on the heap that a queued item keeps alive, which may be many times Owner.Size.
+	// Like the following methods, it is called with the Buffer locked.
+	MeasureMemory(*T) int
+	// DroppedOverBudget takes the place of Owner.Dropped for a message that the spec's limits would have admitted.
+	DroppedOverBudget(cause error)
+	// DescribeBacklog returns the facts by which an optional move is judged.
+	DescribeBacklog() stall.Backlog
+}
+
+// Buffer queues messages between a connection and the sink of one resource, so that reading continues while the sink is
+// slow. A Buffer outlives reconnects. A message counts against the limits until the sink has accepted or rejected it.
+// The delivery goroutine runs only while there is something to deliver, because most resources are idle. A single
+// message may need none (lone.go).
+//
+// A message that the sink rejects is dropped only once the sink has accepted a later one. Until then it waits, because
+// a sink that rejects everything is broken, and the messages are not.
+//
+// When the run ends, Close flushes the queue while the claim is still held, for at most half a second, or longer for an
+// optional move (move.go). If messages remain undelivered, the next run learns the time at which they begin.
+//
+// Messages get their sequence numbers on delivery. Dropped messages and gaps consume numbers too, so a receiver can
+// detect a loss. A gap has the last of the numbers that it stands for.
+type Buffer[T any] struct {
+	Sink  Sink        // the destination; valid until Close
+	spec  *BufferSpec // nil: there is no limit, and only Flush starts a delivery
+	owner feedOwner[T]
+	held  context.Context // ends with the claim; nothing may be sent afterwards
+
+	// Used only by the delivery goroutine or, for a lone message, under mu.
+	seq             uint64     // last sequence number
+	refusalLoggedAt *time.Time // last call of Owner.Refused, or nil
+
+	exprDrops dropStreak // see Judge
+
+	mu            sync.Mutex
+	queue         []element[T]
+	usage         // see room.go
+	closed        bool
+	delivering    bool              // the delivery goroutine is running
+	lagging       bool              // the messages being sent have waited for longer than MaxWait
+	wantsMore     bool              // delivery waits for a later message, by which to judge rejected ones
+	batchReady    chan struct{}     // closed to end the linger; nil if delivery is not lingering
+	arrived       chan struct{}     // closed to end the delay after a rejection; nil outside that delay
+	flushed       chan struct{}     // closed when Flush can return; nil if none is waiting
+	lone          *loneMessage[T]   // precedes the queue; nil if there is none
+	sendCtx       context.Context   // ends with held, or when Close gives up; nil until the first message
+	cancelSends   func()            // ends sendCtx
+	lostSince     *time.Time        // start of the messages dropped at the end of the run, or nil
+	sendErr       error             // error of the last send attempt, or nil
+	rejectionErr  error             // why rejected messages are waiting, or nil
+	outage        *outage           // nil unless the sink has had an error within outageCheckInterval
+	sinkTest      *sinkTest         // see judgeMove; usually nil
+	connCondition cluster.Condition // condition of the connection, as set by Show
+	deliveryWG    sync.WaitGroup
+}
+
+// element is an entry of the queue: an item, or a gap that stands for missing items.
+type element[T any] struct {
+	item T
+	at   time.Time // when the item arrived
+	gap  *gap
+	seq  uint64 // set on delivery; 0 for an item that the owner has skipped
+}
+
+// ErrFull is returned by Push when it drops the new message because the buffer is full.
+var ErrFull = errors.New("the sink is too slow: the buffer is full (buffer.on_full)")
+
+var errClosed = errors.New("the run has ended")
+
+// OpenFeed is Open for the built-in kinds. The Buffer also judges the optional moves of their runs (move.go).
+func (b *Buffer[T]) OpenFeed(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, owner feedOwner[T]) {
+	b.open(set, to, spec, c, owner)
+	if guard := stall.FindGuard(b.held); guard != nil {
+		guard.SetJudge(b.judgeMove)
+	}
+}
+
+func (b *Buffer[T]) open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, owner feedOwner[T]) {
+	b.spec, b.owner, b.held = spec, owner, c.Held
+	b.exprDrops.since = &streakOrigin
+	if c.Past != nil && c.Past.Attempts > 0 {
+		b.connCondition.Err, b.connCondition.Attempts = c.Past.Err, c.Past.Attempts
+	}
+	if run := sample.From(c.Held); run != nil {
+		to = Spec{&sampleSpec{targetSpec: to.resolved(), run: run}}
+	}
+	b.Sink = set.Open(to, b.recordAttempt)
+}
+
+// Note queues a gap. A gap always fits, because adjacent gaps are merged.
+func (b *Buffer[T]) Note(g Gap) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.closed {
+		return
+	}
+	b.enqueueGap(&gap{Gap: g, seqCount: 1})
+	if b.spec != nil {
+		b.startDelivery()
+	}
+}
+
+// Flush delivers the queue. It returns when all messages are delivered or abandoned, or when the sink has rejected the
+// last ones and a later message is needed to judge them. Owner.Sent shows which it is. Flush returns an error if the
+// claim ends first. It must not be called concurrently.
+func (b *Buffer[T]) Flush() error {
+	b.mu.Lock()
+	b.startDelivery()
+	if b.delivering && (len(b.queue) > 0 || !b.wantsMore) {
+		flushed := make(chan struct{})
+		b.flushed = flushed
+		if b.findSinkError() != nil {
+			b.reportCondition()
+		}
+		b.mu.Unlock()
+		<-flushed
+		b.mu.Lock()
+	}
+	defer b.mu.Unlock()
+	if !b.closed {
+		return nil
+	}
+	if err := fence.Cause(b.held); err != nil {
+		return err
+	}
+	return errClosed
+}
+
+// Close flushes the queue and closes the sink. Items pushed afterwards are dropped and counted as "stopped".
+//
+// completeUntil is the time up to which everything that the server sent has been pushed, or the zero time if that is
+// unknown. The next run starts its gap at that time, or earlier if this Buffer dropped messages on closing. Pass nil if
+// the next run detects missing messages by itself.
+func (b *Buffer[T]) Close(completeUntil *time.Time) {
+	b.flushForMove()
+	b.mu.Lock()
+	b.startDelivery()
+	b.closed = true
+	wakeWaiters(&b.batchReady)
+	wakeWaiters(&b.arrived)
+	if b.cancelSends != nil {
+		defer b.cancelSends()
+	}
+	if b.delivering && b.sendErr != nil {
+		b.cancelSends() // the last attempt failed, so do not keep the next holder waiting
+	} else if b.delivering {
+		defer limit.CallAfter(b.held, timeouts.SinkFlush.Duration(), b.cancelSends)()
+	}
+	b.mu.Unlock()
+	b.deliveryWG.Wait()
+	b.Sink.Close()
+	if completeUntil == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.lostSince != nil && b.lostSince.Before(*completeUntil) {
+		completeUntil = b.lostSince
+	}
+	b.connCondition.Complete = completeUntil
+	b.reportCondition()
+}
+
+// enqueue appends e to the queue, and ends the linger if a batch is complete or the buffer is over half full.
+func (b *Buffer[T]) enqueue(e *element[T]) {
+	b.queue = append(b.queue, *e)
+	if len(b.queue) >= b.Sink.spec.Batch.Max || b.isOverHalfFull() {
+		wakeWaiters(&b.batchReady)
+	}
+}
+
+// startDelivery starts the delivery goroutine if a message is undelivered, or wakes one that waits for a message. The
+// caller holds b.mu.
+func (b *Buffer[T]) startDelivery() {
+	switch {
+	case len(b.queue) == 0 && b.lone == nil || b.closed:
+	case b.wantsMore:
+		wakeWaiters(&b.arrived)
+	case !b.delivering:
+		b.delivering = true
+		ctx := b.openSendContext()
+		b.deliveryWG.Go(func() {
+			footprint.GrowStack()
+			d := delivery[T]{Buffer: b}
+			d.run(ctx)
+		})
+	}
+}
+
+// openSendContext returns b.sendCtx. It is created on first use, because many resources never have a message. The
+// caller holds b.mu.
+func (b *Buffer[T]) openSendContext() context.Context {
+	if b.sendCtx == nil {
+		b.sendCtx, b.cancelSends = fence.WithCancel(b.held)
+	}
+	return b.sendCtx
+}
+
+// enqueueGap queues g, or merges it into the last element if that is a gap.
+func (b *Buffer[T]) enqueueGap(g *gap) {
+	if last := len(b.queue) - 1; last >= 0 && b.queue[last].gap != nil {
+		b.queue[last].gap.merge(g)
+		return
+	}
+	b.enqueue(&element[T]{gap: g})
+}
+
+// findStart returns when the source may have sent the item of e or, for a gap, the first missing message. It returns
+// the zero time if that is unknown.
+func (b *Buffer[T]) findStart(e *element[T]) time.Time {
+	if e.gap != nil {
+		return e.gap.From
+	}
+	return b.owner.Since(&e.item, e.at)
+}
+
+// takeBatch waits up to batch.linger for more messages, and dequeues the next batch. An empty result means that the
+// queue is empty and the delivery goroutine must exit.
+func (b *Buffer[T]) takeBatch(ctx context.Context) []element[T] {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.spec != nil && b.Sink.spec.Batch.Linger > 0 && !b.isOverHalfFull() && !b.closed {
+		waiting, enough := len(b.queue), make(chan struct{})
+		b.batchReady = enough
+		b.mu.Unlock()
+		b.Sink.Linger(ctx, waiting, enough)
+		b.mu.Lock()
+		b.batchReady = nil
+	}
+	n := min(len(b.queue), b.Sink.spec.Batch.Max) // one batch at a time, so that the owner is notified after each
+	batch := b.queue[:n:n]
+	b.queue = b.queue[n:]
+	if n == 0 {
+		b.endDelivery()
+	}
+	return batch
+}
+
+// endDelivery records that the delivery goroutine exits. The caller holds b.mu.
+func (b *Buffer[T]) endDelivery() {
+	b.queue, b.delivering = nil, false
+	b.setFlag(&b.lagging, false)
+	wakeWaiters(&b.flushed)
+}
+
+// wakeWaiters closes the channel at c, if there is one, and clears it.
+func wakeWaiters(c *chan struct{}) {
+	if *c != nil {
+		close(*c)
+		*c = nil
+	}
+}

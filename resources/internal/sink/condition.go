@@ -1,0 +1,116 @@
+package sink
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/control"
+)
+
+// lagLimit is how long a message may wait for the sink, in addition to batch.linger, before the condition shows it.
+const lagLimit = 2 * time.Second
+
+var errLagging = fmt.Errorf("the sink is %w: messages wait for more than %s; check the receiver and the load of this node, or raise sink.batch.max", limit.ErrSlow, lagLimit)
+
+// MaxWait returns how long a message can wait for the sink while the condition shows no error.
+func (b *Buffer[T]) MaxWait() time.Duration {
+	return lagLimit + time.Duration(b.Sink.spec.Batch.Linger)
+}
+
+// Show sets the condition of the connection. Errors of the sink or of expressions are reported only while the source
+// works: the state is connected or that of a successful poll, or the source waits in [Buffer.Flush].
+func (b *Buffer[T]) Show(c cluster.Condition) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.connCondition = c
+	b.reportCondition()
+}
+
+// ShowTrying reports that a connection attempt is in progress. reason explains an attempt that is taking long. If
+// reason is nil, the previous error stays visible until the attempt ends.
+func (b *Buffer[T]) ShowTrying(state string, reason error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.connCondition.State, b.connCondition.NextTry = state, time.Time{}
+	if reason != nil {
+		b.connCondition.Err = reason
+	}
+	b.reportCondition()
+}
+
+// recordAttempt records the result of a send attempt and updates the condition.
+func (b *Buffer[T]) recordAttempt(err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if err != nil || b.sendErr != nil {
+		b.sendErr = err
+		b.openOutage().recordResult(b.Sink, err)
+		b.reportCondition()
+	}
+}
+
+// setRejectionError sets b.rejectionErr and reports the condition. The caller holds b.mu.
+func (b *Buffer[T]) setRejectionError(err error) {
+	if err != nil || b.rejectionErr != nil {
+		b.rejectionErr = err
+		b.reportCondition()
+	}
+}
+
+// setFlag sets b.full or b.lagging, and reports the condition if the flag changed. The caller holds b.mu.
+func (b *Buffer[T]) setFlag(flag *bool, to bool) {
+	if *flag != to {
+		*flag = to
+		b.reportCondition()
+	}
+}
+
+// findSinkError returns why the sink does not take messages as fast as they come, or nil. The caller holds b.mu.
+func (b *Buffer[T]) findSinkError() error {
+	switch err := cmp.Or(b.sendErr, b.rejectionErr); {
+	case err != nil:
+		return err
+	case b.outage != nil && b.outage.blockedErr != nil && b.lagging:
+		return b.outage.blockedErr
+	case b.full && b.overBudget:
+		return errOverBudget
+	case b.full:
+		return ErrFull
+	case b.lagging:
+		return errLagging
+	}
+	return nil
+}
+
+// isSinkFailing reports whether the sink has an error other than being slow. The caller holds b.mu.
+func (b *Buffer[T]) isSinkFailing() bool {
+	return b.sendErr != nil || b.rejectionErr != nil || b.outage != nil && b.outage.blockedErr != nil
+}
+
+// waitsForCPU reports whether the only sign of trouble is that messages pile up, on a node that lacks CPU time. The node
+// says that once, and the feed doesn't blame its sink. The caller holds b.mu.
+func (b *Buffer[T]) waitsForCPU() bool {
+	err := b.findSinkError()
+	return (errors.Is(err, errLagging) || errors.Is(err, ErrFull)) && limit.FindCPU(b.held).IsShort()
+}
+
+// reportCondition combines the connection's condition with errors of the sink, the buffer and the expressions, and
+// passes the result to the owner. The caller holds b.mu.
+func (b *Buffer[T]) reportCondition() {
+	c, sinkErr := b.connCondition, b.describeOutage(b.findSinkError())
+	// A source that waits in Flush works, although it may report that only afterwards.
+	if b.flushed != nil || slices.Contains([]string{control.StateConnected, "ready", "partial", "behind"}, c.State) {
+		c.Err = cmp.Or(c.Err, b.exprDrops.reportedErr)
+		if sinkErr != nil {
+			c.State, c.Err = control.StateSinkBlocked, sinkErr
+		}
+	} else if sinkErr != nil {
+		c.Err = b.warnOfBuffer(c.Err)
+	}
+	b.owner.Report(c)
+}

@@ -1,0 +1,199 @@
+package sink
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+)
+
+// delivery is the state of a Buffer's delivery goroutine.
+type delivery[T any] struct {
+	*Buffer[T]
+	suspects // see rejection.go
+
+	batch    []element[T] // being sent; nil between batches
+	messages []Message    // made from batch
+	accepted int          // messages that the sink took from the batch during which the run ended
+	lagTimer *time.Timer  // nil until the first batch
+	lagAt    time.Time    // when the last batch will have waited for MaxWait; guarded by Buffer.mu
+}
+
+// run sends the queue to the sink, in order, until nothing is left or ctx ends.
+func (d *delivery[T]) run(ctx context.Context) {
+	d.awaitLone(ctx)
+	for {
+		var err error
+		switch {
+		case len(d.resend) > 0:
+			err = d.resendBatch(ctx)
+		case len(d.rejected) > 0 && !d.canProbe():
+			err = d.retryRejected(ctx)
+		default:
+			if d.batch = d.takeBatch(ctx); len(d.batch) == 0 {
+				return
+			}
+			err = d.sendBatch(ctx)
+		}
+		if err != nil {
+			d.dropUndelivered()
+			return
+		}
+		d.owner.Sent(d.findSettled())
+		d.chargeSuspects()
+		d.clearSuspects()
+	}
+}
+
+// sendBatch offers d.batch to the sink, and frees its room in the buffer.
+func (d *delivery[T]) sendBatch(ctx context.Context) error {
+	d.startLagTimer()
+	defer d.lagTimer.Stop()
+	d.messages = d.appendMessages(slices.Grow(d.messages[:0], len(d.batch)), d.batch)
+	if err := d.offerMessages(ctx, d.messages); err != nil {
+		return err
+	}
+	clear(d.messages)
+	d.chargeSuspects() // first, so that the memory of rejected messages is never counted as free
+	d.releaseBatch(d.batch)
+	d.batch = nil
+	return nil
+}
+
+// startLagTimer arranges for the condition to show when d.batch has waited for longer than MaxWait. Messages of a
+// source that can wait are not late while they are queued, so for them only the time of sending counts.
+func (d *delivery[T]) startLagTimer() {
+	now := time.Now()
+	since := d.batch[0].at
+	if d.spec == nil || since.IsZero() {
+		since = now
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.lagAt = since.Add(d.MaxWait())
+	d.setFlag(&d.lagging, !now.Before(d.lagAt))
+	if d.lagTimer != nil {
+		d.lagTimer.Reset(d.lagAt.Sub(now))
+		return
+	}
+	d.lagTimer = limit.AfterFunc(d.held, d.lagAt.Sub(now), func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if d.heldCount > 0 && !time.Now().Before(d.lagAt) {
+			d.setFlag(&d.lagging, true)
+		}
+	})
+}
+
+// dropUndelivered gives up on everything that the sink has not accepted, at the end of the run.
+func (d *delivery[T]) dropUndelivered() {
+	since, outside := time.Now(), 0
+	for _, m := range slices.Concat(d.rejected, d.resend) {
+		since = times.Earlier(since, d.places[m.Seq].since)
+		if inBatch := len(d.batch) > 0 && m.Seq >= d.batch[0].seq; !inBatch && !isGap(m) {
+			outside++
+		}
+	}
+	d.dropRemaining(d.batch, outside-d.accepted, since)
+}
+
+// appendMessages converts the items and gaps of batch into numbered messages and appends them to messages.
+func (b *Buffer[T]) appendMessages(messages []Message, batch []element[T]) []Message {
+	origin := b.owner.Origin()
+	name := b.Sink.findRequiredName()
+	var m Message // escapes to the heap, so it is declared outside the loop
+	for i := range batch {
+		e := &batch[i]
+		m = origin
+		if e.gap != nil {
+			b.owner.Lost(b.seq+1, b.seq+e.gap.seqCount)
+			b.seq += e.gap.seqCount
+			e.seq = b.seq
+			if g := e.gap.toReport(); b.owner.Missed(g) {
+				b.Sink.fillGapMessage(&m, g, b.seq)
+				messages = append(messages, m)
+			}
+			continue
+		}
+		if b.fillMessage(&m, e) {
+			b.seq++
+			if name == nil || b.replaceNameless(&m, e, name) {
+				messages = append(messages, m)
+			}
+		}
+	}
+	return messages
+}
+
+// findRequiredName returns the target's name if a message can lack a value for it and is then dropped, or else nil.
+func (s Sink) findRequiredName() *nameTemplate {
+	if t, ok := s.target.(namedTarget); ok && t.findName().varies() && s.spec.OnError != errorDeadLetter {
+		return t.findName()
+	}
+	return nil
+}
+
+// replaceNameless turns m, the message of e, into a gap if it lacks a value for name. Unlike a rejected message, it does
+// not wait, because no repair of the sink can help it. The result is false if nothing is left to send.
+func (b *Buffer[T]) replaceNameless(m *Message, e *element[T], name *nameTemplate) bool {
+	_, err := name.expand(*m)
+	if err == nil {
+		return true
+	}
+	b.owner.Lost(e.seq, e.seq)
+	b.Sink.countAbandoned(*m, 1)
+	b.reportAbandoned(&RefusedError{Messages: 1, Err: err})
+	g := Gap{From: b.findStart(e).UTC(), To: e.at.UTC(), Reason: err.Error()}
+	*m = b.owner.Origin()
+	b.Sink.fillGapMessage(m, g, e.seq)
+	return b.owner.Missed(g)
+}
+
+// fillMessage completes m, a result of Owner.Origin, from the item of e, and gives both the number after b.seq. It
+// returns false if the owner skips the item.
+func (b *Buffer[T]) fillMessage(m *Message, e *element[T]) bool {
+	m.Time = e.at
+	if !b.owner.Fill(m, &e.item) {
+		return false
+	}
+	m.Seq, e.seq = b.seq+1, b.seq+1
+	if m.ID == "" {
+		epoch := strconv.AppendInt(make([]byte, 0, 48), m.Epoch, 10)
+		m.ID = string(strconv.AppendUint(append(epoch, '-'), m.Seq, 10))
+	}
+	return true
+}
+
+// refusalLogInterval is the minimum time between two log messages of a resource about refused messages.
+const refusalLogInterval = 10 * time.Minute
+
+// reportAbandoned tells the owner that the sink has abandoned messages. Owner.Refused is called at most once per
+// refusalLogInterval.
+func (b *Buffer[T]) reportAbandoned(refused *RefusedError) {
+	b.owner.Abandoned(refused)
+	if b.refusalLoggedAt == nil || time.Since(*b.refusalLoggedAt) >= refusalLogInterval {
+		b.refusalLoggedAt = new(time.Now())
+		b.owner.Refused(refused)
+	}
+}
+
+// sendMessages passes one batch of messages to the sink, and returns those that it has not taken. giveUpFrom is the time
+// from which retry.give_up is measured. The error is the cause of ctx.
+func (d *delivery[T]) sendMessages(ctx context.Context, messages []Message, giveUpFrom time.Time) (rejected []Message, err error) {
+	if len(messages) == 0 {
+		return nil, fence.Cause(ctx)
+	}
+	o, err := d.Sink.sendBatch(ctx, messages, giveUpFrom)
+	d.accepted = o.accepted
+	if o.deadLetterErr != nil {
+		d.owner.DeadLettered(o.deadLetterErr)
+	}
+	if len(o.rejected) > 0 {
+		d.reason = o.reason
+	}
+	return o.rejected, err
+}

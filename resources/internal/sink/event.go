@@ -1,0 +1,198 @@
+package sink
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/base32"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/cloudevent"
+	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
+)
+
+// eventSpec is the spec of a sink of type "event".
+type eventSpec struct {
+	remoteSpec
+
+	Topic string `json:"topic" holes:"filled"` // see nameTemplate
+}
+
+func defaultEvent() *eventSpec {
+	return &eventSpec{remoteSpec: defaultRemote(metrics.SinkEvent, 100)}
+}
+
+func (e *eventSpec) check() error {
+	topic := checkName("topic", e.Topic, func(example string) error { return checkTopic("topic", example) })
+	if e.Topic == "" {
+		topic = specs.Wrong("topic", "is missing; it names the topic to publish to")
+	}
+	return errors.Join(topic, specs.WrongIf(e.Format == formatRaw, "format", `is "raw", which does not apply to events; remove it`))
+}
+
+// checkTopic validates a topic name and attributes the error to the given spec field.
+func checkTopic(field, name string) error {
+	err := events.CheckTopic(name)
+	if err == nil {
+		return nil
+	}
+	_, problem, _ := strings.Cut(err.Error(), "its topic ")
+	return specs.Wrong(field, problem)
+}
+
+func (e *eventSpec) open(set *Set) target { return &eventTarget{set, e, e.compileName()} }
+
+func (e *eventSpec) compileName() nameTemplate {
+	name, _ := parseName(e.Topic, topicSyntax) // check has reported the error
+	return name
+}
+
+var errNoEvents = errors.New("publish events: this program has no event log")
+
+// eventTarget publishes messages as events, for delivery by webhooks.
+type eventTarget struct {
+	set   *Set
+	spec  *eventSpec
+	topic nameTemplate
+}
+
+func (t *eventTarget) findName() *nameTemplate { return &t.topic }
+
+func (t *eventTarget) close() {}
+
+// send implements target. It fails while one of the topics is full, and otherwise publishes the batch as events.
+func (t *eventTarget) send(ctx context.Context, batch []Message) error {
+	ctx, cancel := limit.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError()).FixDeadline()
+	defer cancel()
+	topics, err := t.topic.expandAll(batch)
+	if err != nil {
+		return err
+	}
+	if t.set.checkTopicFull != nil {
+		for _, topic := range slices.Compact(slices.Sorted(slices.Values(topics))) {
+			if err := t.set.checkTopicFull(ctx, topic); err != nil {
+				return err
+			}
+		}
+		if err := fence.Cause(ctx); err != nil { // the check may have taken a while
+			return err
+		}
+	}
+	all := make([]events.Event, len(batch))
+	for i, m := range batch {
+		all[i] = newEvent(topics[i], m)
+	}
+	return t.set.publishEvents(eventlog.WithAdmission(ctx, t.set.checkTopicFull != nil), all, batch)
+}
+
+// topicOf expands the placeholders in a topic name. Characters that are valid in resource IDs but not in topics become
+// underscores.
+func topicOf(name string, m Message) string {
+	if name == "" { // the text beside an expression
+		return ""
+	}
+	return eventlog.TopicOf(expandName(name, m))
+}
+
+var (
+	topicSyntax = &nameSyntax{expandText: topicOf, escapeValue: escapeTopicValue, shortenAll: true}
+	// unsafeInTopic matches a character that topics can't have, and text that looks like an escape.
+	unsafeInTopic = regexp.MustCompile(`[^\w.-]|_x[0-9A-F]{2}`)
+)
+
+// escapeTopicValue writes bytes in hexadecimal after _x, because a topic can't have a %: a/b becomes a_x2Fb.
+func escapeTopicValue(value string) string {
+	return unsafeInTopic.ReplaceAllStringFunc(value, func(found string) string {
+		return strings.ReplaceAll(placeholder.PercentEncode(found, found[:1]), "%", "_x")
+	})
+}
+
+// publishEvents publishes all, where all[i] was made from batch[i]. It returns a *refusalError for events that can
+// never be published: invalid ones, oversized ones, and those whose ID belongs to a different event.
+func (s *Set) publishEvents(ctx context.Context, all []events.Event, batch []Message) error {
+	if s.publish == nil {
+		return errNoEvents
+	}
+	var refused *refusalError
+	for i, r := range s.publish(ctx, all) {
+		switch {
+		case r.Err == nil, errors.Is(r.Err, events.ErrConflict) && sameMessage(r.Found, all[i]):
+		case errors.Is(r.Err, events.ErrInvalid), errors.Is(r.Err, events.ErrTooLarge), errors.Is(r.Err, events.ErrConflict):
+			if refused == nil {
+				refused = &refusalError{}
+			}
+			refused.messages = append(refused.messages, batch[i])
+			refused.err = fmt.Errorf("publish message %s of %s: %w", batch[i].ID, batch[i].Source, r.Err)
+		default:
+			// a retry deduplicates the events already published
+			return fmt.Errorf("publish to topic %s: %w", all[i].Topic, r.Err)
+		}
+	}
+	if refused != nil {
+		return refused
+	}
+	return nil
+}
+
+// sameMessage reports whether two events with the same ID carry the same message. It ignores the time and the
+// extensions: after a failover, the next holder may resend a message later and under another epoch, or dead-letter it
+// for another reason.
+func sameMessage(a, b events.Event) bool {
+	return a.Type == b.Type && a.Source == b.Source && a.Subject == b.Subject && a.ContentType == b.ContentType &&
+		bytes.Equal(bytes.TrimSpace(a.Data), bytes.TrimSpace(b.Data)) // white space around JSON is not stored
+}
+
+// idOf returns the ID under which m is delivered. The ID includes a hash of the resource, because many resources may
+// feed one receiver. It is valid for every receiver, whatever ID the server gave the message.
+func idOf(m Message) string {
+	sum := sha256.Sum256([]byte(m.Source))
+	return cloudevent.IDOf(strings.ToLower(base32.StdEncoding.EncodeToString(sum[:])[:12]) + "-" + m.ID)
+}
+
+// newEvent converts m into an event of the given topic.
+func newEvent(topic string, m Message) events.Event {
+	return events.Event{
+		Topic: topic, ID: idOf(m), Type: m.Type, Source: m.Source, Subject: m.Subject, Time: m.Time,
+		ContentType: cloudevent.ContentOf(m.ContentType, m.Data), Data: encodeRaw(m), // a webhook may send only the data
+		Extensions: map[string]string{"drmepoch": strconv.FormatInt(m.Epoch, 10), "drmseq": strconv.FormatUint(m.Seq, 10), "drmnode": m.Node},
+	}
+}
+
+// deadLetter publishes abandoned messages to the dead-letter topic, with reason in the drmerror extension. It retries
+// until etcd has stored them or ctx ends, and returns the messages that can never be published.
+func (s Sink) deadLetter(ctx context.Context, lost []Message, reason error) ([]Message, error) {
+	all, shown := make([]events.Event, len(lost)), s.secrets.Hide(reason.Error())
+	for i, m := range lost {
+		all[i] = newEvent(s.spec.DeadLetter.Topic, m)
+		all[i].Extensions["drmerror"] = shown
+		if scan.CheckDepth(m.Data) != nil && scan.Valid(m.Data) { // the log would refuse it as JSON
+			all[i].ContentType = cloudevent.ContentText
+		}
+	}
+	backoff := s.spec.backoff()
+	for fence.Cause(ctx) == nil {
+		err := s.set.publishEvents(ctx, all, lost)
+		if err == nil {
+			return nil, nil
+		}
+		if r, ok := err.(*refusalError); ok { //nolint:errorlint // it is never wrapped
+			return r.messages, r.err
+		}
+		s.onAttempt(fmt.Errorf("publish dead letters: %w", err))
+		s.awaitRetry(ctx, backoff.Next(0), nil)
+	}
+	return nil, fence.Cause(ctx)
+}

@@ -1,0 +1,270 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/cloudevent"
+	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/internal/specs/secrets"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
+)
+
+// httpSpec is the spec of a sink of type "http".
+type httpSpec struct {
+	remoteSpec
+	httpclient.Target
+
+	// Headers replaces the field of httpclient.Target, because its values may be templates.
+	Headers placeholder.Headers[placeholder.Common] `json:"headers"`
+	Network egress.Network                          `json:"network"`
+}
+
+// defaultDataBatch is the default of batch.max for the formats jsonl and json_array.
+const defaultDataBatch = 1000
+
+// namePlaceholder matches the placeholders that other sinks have in their names.
+var namePlaceholder = regexp.MustCompile(`[^$](\{(kind|id|data\.[^{}]*)\})`)
+
+func defaultHTTP() *httpSpec {
+	return &httpSpec{remoteSpec: defaultRemote(metrics.SinkHTTP, 1), Target: httpclient.DefaultTarget()}
+}
+
+// splitTarget returns the parts of the target that are the same in every request, and its templates. The error
+// concerns the placeholders in the URL.
+func (h *httpSpec) splitTarget() (httpclient.Target, placeholder.Target[placeholder.Common], error) {
+	templates, err := placeholder.ParseTarget("url", h.URL, h.Headers, h.Secrets, h.Auth.NeedsToken())
+	fixed := h.Target
+	fixed.URL, fixed.Headers = templates.Outline, h.Headers.ListFixed()
+	return fixed, templates, err
+}
+
+func (h *httpSpec) check() error {
+	fixed, _, err := h.splitTarget()
+	if err == nil {
+		err = fixed.Check(&h.Network)
+	}
+	var unfilled error
+	if found := namePlaceholder.FindStringSubmatch(fixed.URL); found != nil {
+		unfilled = specs.Overlooked("url", "has "+found[1]+", which is not replaced in a URL; write the value itself, or %7B for a brace")
+	}
+	return errors.Join(
+		unfilled,
+		specs.WrongIf(h.Format == formatRaw && h.Batch.Max > 1, "batch.max",
+			`is above 1, but the format "raw" has one message per request; set format to "jsonl" or "json_array"`),
+		specs.WrongIf(h.Method == http.MethodGet, "method", "is GET, which has no body for the messages"),
+		err,
+		h.Headers.Check("headers", h.Secrets),
+		h.Headers.CheckToken("headers", h.Auth.NeedsToken()),
+		h.Network.Check(),
+	)
+}
+
+func (h *httpSpec) open(set *Set) target {
+	fixed, templates, _ := h.splitTarget() // check reports the error
+	return &httpTarget{poster: set.clients.Open(&fixed, h.Network, 0), spec: h, fixed: &fixed, templates: templates}
+}
+
+// UseTokens makes the sink share the tokens of its resource's run, and keep the run's secrets out of gaps and dead
+// letters. Call it before the first message.
+func (s *Sink) UseTokens(cache *tokens.Cache) {
+	s.secrets, s.retries.tokens = cache.Secrets, cache
+	if p, ok := s.target.(*httpTarget); ok {
+		p.poster.UseTokens(cache)
+		p.hidden = cache.Secrets
+	}
+}
+
+// httpTarget sends messages over HTTP, one message or one batch per request.
+type httpTarget struct {
+	poster    *httpclient.Poster
+	spec      *httpSpec
+	fixed     *httpclient.Target // see splitTarget
+	templates placeholder.Target[placeholder.Common]
+	hidden    *secrets.Set // of the run; may be nil
+
+	// retryAt is the time before which the receiver wants no requests, according to Retry-After. It also applies to
+	// later messages.
+	retryAt time.Time
+	lastErr responseError
+	hungUp  bool // the receiver closed the connection during the last request
+}
+
+func (t *httpTarget) close() {}
+
+// findSilentServer implements remoteTarget.
+func (t *httpTarget) findSilentServer(err error) string {
+	if !errors.As(err, new(*httpclient.Error)) || tokens.IsRejection(err) {
+		return ""
+	}
+	return httpx.HostOf(t.fixed.URL)
+}
+
+// send makes one request. A batch is accepted or rejected as a whole.
+func (t *httpTarget) send(ctx context.Context, batch []Message) error {
+	if left := time.Until(t.retryAt); left > 0 {
+		failed := t.lastErr
+		failed.retryAfter = left
+		return &failed
+	}
+	buffer := bodyPool.Get().(*[]byte)
+	defer bodyPool.Put(buffer)
+	content, body, err := t.spec.encodeBody(buffer, batch)
+	if err != nil {
+		return &refusalError{err: err}
+	}
+	timeout := limit.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
+	defer timeout.Cancel()
+	header := http.Header{}
+	if !t.fixed.Headers.Has("Content-Type") {
+		header.Set("Content-Type", content)
+	}
+	header.Set(cluster.FenceHeader, strconv.FormatInt(batch[0].Epoch, 10))
+	if len(batch) == 1 && isGap(batch[0]) {
+		header.Set(gapHeader, "true")
+	}
+	named := batch[0]
+	if len(batch) > 1 { // a retry may batch the messages differently, so the ID names both ends
+		named.ID += "-" + batch[len(batch)-1].ID
+	}
+	resp, err := t.poster.Post(timeout, t.newMessage(idOf(named), header, body))
+	hungUpBefore := t.hungUp
+	t.hungUp = isHangUp(err)
+	switch {
+	case t.hungUp && hungUpBefore: // a single lost response is no sign, and the same batch has the same webhook-id
+		return batchError{err}
+	case err != nil || resp.Accepted:
+		return err
+	}
+	return t.classifyResponse(batch, resp)
+}
+
+// newMessage returns the message for one request, which fills in the spec's placeholders when it is sent.
+func (t *httpTarget) newMessage(id string, header http.Header, body []byte) httpclient.Message {
+	m := httpclient.Message{ID: id, Header: header, Body: body}
+	if t.templates.JoinTemplates() != nil {
+		m.Fill = func(h http.Header, token string) (string, error) {
+			f := placeholder.Filler[placeholder.Common]{Values: placeholder.Common{Time: time.Now(), Token: token}, Secrets: t.spec.Secrets, Hidden: t.hidden}
+			return f.FillTarget(&t.templates, h, t.spec.Method, body)
+		}
+	}
+	return m
+}
+
+// isHangUp reports whether the receiver closed the connection without a response, as some do if a body is too large.
+func isHangUp(err error) bool {
+	failed, ok := errors.AsType[*httpclient.Error](err)
+	return ok && (failed.Sent || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF))
+}
+
+// classifyResponse returns the error for a response that has not accepted batch. The statuses 400, 413, 415 and 422
+// concern the content, so they reject the messages. Every other failure, including redirects and 401 to 404, can be
+// fixed at the receiver and is retried.
+func (t *httpTarget) classifyResponse(batch []Message, resp *httpclient.Answer) error {
+	failed := &responseError{
+		target:     httpx.RedactURL(t.fixed.URL),
+		status:     resp.Status,
+		unclear:    resp.Unclear,
+		toLogin:    resp.ToLogin,
+		said:       httpx.Said(resp.Body),
+		retryAfter: httpx.RetryAfter(resp.Header, time.Now(), time.Hour),
+	}
+	switch resp.Status {
+	case http.StatusUnsupportedMediaType: // all messages have the same content type, so bisecting is pointless
+		return &refusalError{messages: batch, err: failed}
+	case http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusUnprocessableEntity:
+		return &refusalError{err: failed}
+	}
+	t.retryAt, t.lastErr = time.Now().Add(failed.retryAfter), *failed
+	if failed.isUnavailable() {
+		return failed
+	}
+	return batchError{failed}
+}
+
+// bodyPool holds buffers for encoded messages. Without it, these buffers are most of a busy feed's garbage.
+var bodyPool = sync.Pool{New: func() any { return new([]byte) }}
+
+// encodeBody returns the content type and request body for batch. It encodes into buffer, which grows as needed.
+func (h *httpSpec) encodeBody(buffer *[]byte, batch []Message) (content string, body []byte, err error) {
+	switch h.Format {
+	case formatRaw:
+		return h.encode(batch[0])
+	case formatJSONLines:
+		*buffer = appendValues((*buffer)[:0], batch, '\n')
+		return contentTypeLines, *buffer, nil
+	case formatJSONArray:
+		body = appendValues(append((*buffer)[:0], '['), batch, ',')
+		body[len(body)-1], *buffer = ']', body
+		return cloudevent.ContentJSON, body, nil
+	}
+	if body, err = appendEvents(append((*buffer)[:0], '['), batch, ','); err != nil {
+		return "", nil, err
+	}
+	*buffer = body
+	if h.Batch.Max == 1 {
+		return contentTypeEvent, body[1 : len(body)-1], nil
+	}
+	body[len(body)-1] = ']'
+	return contentTypeBatch, body, nil
+}
+
+// responseError describes an HTTP response that did not accept the messages.
+type responseError struct {
+	target     string
+	status     int
+	unclear    error  // why success could not decide, or nil
+	toLogin    bool   // see httpclient.Answer
+	said       string // see httpx.Said
+	retryAfter time.Duration
+}
+
+// Error returns a message with the target, the status and the receiver's explanation.
+func (e *responseError) Error() string {
+	if e.unclear != nil {
+		return fmt.Sprintf("call %s: the receiver responded %d: %v", e.target, e.status, e.unclear)
+	}
+	text := fmt.Sprintf("call %s: the receiver responded %d %s", e.target, e.status, http.StatusText(e.status))
+	switch {
+	case e.status/100 == 2:
+		return text + ", but success is false" + e.said
+	case e.toLogin:
+		return text + ", to its login page; if that lasts, check sink.auth"
+	case slices.Contains(mayHaveMessage, e.status):
+		return text + e.said + "; if that means that the receiver has the message, accept the status with sink.success"
+	}
+	return text + e.said
+}
+
+// mayHaveMessage lists the statuses that receivers give to a message that they have stored, now or earlier.
+var mayHaveMessage = []int{http.StatusFound, http.StatusSeeOther, http.StatusNotModified, http.StatusConflict, http.StatusPreconditionFailed}
+
+// isUnavailable reports whether the response says that the receiver is away, is busy or wants a login, whatever the
+// messages are.
+func (e *responseError) isUnavailable() bool {
+	return e.toLogin || e.retryAfter > 0 || httpx.TooMany(e.status) || e.status == http.StatusBadGateway || e.status == http.StatusServiceUnavailable
+}
+
+// retryAfter returns the delay that the receiver requested with Retry-After, or 0.
+func retryAfter(err error) time.Duration {
+	if respErr := (*responseError)(nil); errors.As(err, &respErr) {
+		return respErr.retryAfter
+	}
+	return 0
+}

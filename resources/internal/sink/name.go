@@ -1,0 +1,210 @@
+package sink
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/resources/internal/expr"
+)
+
+const (
+	// gapValue replaces each value in the name for a gap, which may concern any name.
+	gapValue = "_gap"
+	// maxValueLen limits an escaped value, in bytes. It is also the limit of a whole topic.
+	maxValueLen = 128
+	// maxNameLen limits a name, in which each placeholder counts as maxValueLen. A batch holds a name for each message.
+	maxNameLen = 16 << 10
+)
+
+var (
+	// innerBraces matches a placeholder or a Redis hash tag. In {{id}}, it matches {id}.
+	innerBraces = regexp.MustCompile(`\$?\{([^{}]*)\}`)
+	// dataUse matches those of innerBraces that hold an expression over the message. {data} is a hash tag.
+	dataUse = regexp.MustCompile(`^\$.*\bdata\b|[{(\[\s+,!?]-?data(\??\.|\[)`)
+)
+
+// nameTemplate is a subject, stream, channel or topic. Beside {kind} and {id}, it may have expressions over the data
+// that the sink gets, written {data.s} or ${data.s}.
+type nameTemplate struct {
+	syntax  *nameSyntax
+	parts   []namePart // empty if all messages of a resource have the same name
+	tail    string     // the text after the last part
+	members []string   // of data, for expr.ParseMembers
+}
+
+// namePart is an expression and the text before it.
+type namePart struct {
+	before string
+	value  expr.Expression[nameEnv, any]
+}
+
+// nameEnv is the environment of the expressions in a name.
+type nameEnv struct {
+	Data any `expr:"data"`
+}
+
+// nameSyntax describes the names of one sink type.
+type nameSyntax struct {
+	expandText  func(text string, m Message) string // replaces {kind} and {id}
+	escapeValue func(string) string                 // different values have different results
+	shortenAll  bool                                // maxValueLen also applies to the whole name
+}
+
+// namedTarget is a target that sends each message to a name.
+type namedTarget interface{ findName() *nameTemplate }
+
+// parseName compiles the expressions in text. An invalid one stays in the result as text, which is how releases without
+// such expressions read a Redis key. The error continues a sentence that begins with the field.
+func parseName(text string, syntax *nameSyntax) (n nameTemplate, err error) {
+	var sources []string
+	end := 0
+	for _, at := range innerBraces.FindAllStringSubmatchIndex(text, -1) {
+		placeholder, source := text[at[0]:at[1]], text[at[2]:at[3]]
+		if !dataUse.MatchString(placeholder) {
+			continue
+		}
+		part := namePart{before: text[end:at[0]]}
+		if invalid := part.value.UnmarshalText([]byte(source)); invalid != nil {
+			err = fmt.Errorf("has the invalid placeholder %s: %w", placeholder, invalid)
+			continue
+		}
+		n.parts, sources, end = append(n.parts, part), append(sources, source), at[1]
+	}
+	n.syntax, n.tail, n.members = syntax, text[end:], expr.ListNeededMembers("data", sources...)
+	return n, err
+}
+
+// varies reports whether the name depends on the data of a message.
+func (n *nameTemplate) varies() bool { return len(n.parts) > 0 }
+
+// omitExpressions returns the template's text with an x for each expression, for validation.
+func (n *nameTemplate) omitExpressions() string {
+	var text strings.Builder
+	for _, p := range n.parts {
+		text.WriteString(p.before + "x")
+	}
+	return text.String() + n.tail
+}
+
+// expand returns the name for m, or an error if m lacks a value.
+func (n *nameTemplate) expand(m Message) (string, error) {
+	if !n.varies() {
+		return n.syntax.expandText(n.tail, m), nil
+	}
+	var name strings.Builder
+	env := nameEnv{expr.ParseMembers(m.Data, n.members)}
+	for _, p := range n.parts {
+		value, err := gapValue, error(nil)
+		if !isGap(m) {
+			value, err = p.evaluate(env)
+		}
+		if err != nil {
+			return "", fmt.Errorf("fill in the sink's {%s} for message %s: %w; exclude such messages with filter, "+
+				"or add a default, as in {data?.name ?? 'other'}", p.value, m.ID, err)
+		}
+		name.WriteString(n.syntax.expandText(p.before, m))
+		name.WriteString(shortenName(n.syntax.escapeValue(value)))
+	}
+	name.WriteString(n.syntax.expandText(n.tail, m))
+	if n.syntax.shortenAll {
+		return shortenName(name.String()), nil
+	}
+	return name.String(), nil
+}
+
+// expandAll returns the name for each message, or a *refusalError for the messages that lack a value.
+func (n *nameTemplate) expandAll(batch []Message) ([]string, error) {
+	names := make([]string, len(batch))
+	var reason error
+	for i, m := range batch {
+		var err error
+		if names[i], err = n.expand(m); err != nil {
+			reason = err
+		}
+	}
+	if reason == nil {
+		return names, nil
+	}
+	refused := &refusalError{err: reason}
+	for i, m := range batch {
+		if names[i] == "" {
+			refused.messages = append(refused.messages, m)
+		} else {
+			refused.untried = append(refused.untried, m)
+		}
+	}
+	return nil, refused
+}
+
+// evaluate returns the value of the expression as text, which is not empty.
+func (p namePart) evaluate(env nameEnv) (string, error) {
+	value, err := p.value.Eval(env)
+	if err != nil {
+		return "", err
+	}
+	if value == nil || value == "" {
+		return "", errors.New("the value is missing or empty")
+	}
+	if text, ok := value.(string); ok {
+		return text, nil
+	}
+	raw, err := scan.EncodeJSON(value)
+	switch {
+	case err != nil:
+		return "", err
+	case raw[0] == '{' || raw[0] == '[':
+		return "", errors.New("the value is an object or a list")
+	case raw[0] == '"':
+		raw = scan.Unquote(raw)
+	}
+	return string(raw), nil
+}
+
+// shortenName limits ASCII text to maxValueLen bytes. A hash replaces the end, so that long texts stay distinct.
+func shortenName(text string) string {
+	if len(text) < maxValueLen {
+		return text
+	}
+	sum := sha256.Sum256([]byte(text))
+	suffix := fmt.Sprintf("-%x", sum[:8])
+	return text[:maxValueLen-len(suffix)] + suffix
+}
+
+// expandName replaces the placeholders in a name such as feed.{kind}.{id} with the kind and ID of m's resource.
+func expandName(name string, m Message) string {
+	if !strings.Contains(name, "{") {
+		return name
+	}
+	kind, id, _ := strings.Cut(strings.TrimPrefix(m.Source, "drm/"), "/")
+	return strings.ReplaceAll(strings.ReplaceAll(name, "{kind}", kind), "{id}", id)
+}
+
+const knownPlaceholders = "the placeholders are {kind}, {id} and members of the message, such as {data.symbol}"
+
+// checkNameLen returns a spec error if the name in text may exceed maxNameLen once it is filled in.
+func checkNameLen(field, text string) error {
+	return specs.WrongIf(len(text)+maxValueLen*strings.Count(text, "{") > maxNameLen, field,
+		fmt.Sprintf("has more than %d bytes, counting %d for each placeholder; shorten it", maxNameLen, maxValueLen))
+}
+
+// checkName validates the placeholders of a subject or topic, and passes an example of the result to checkExample.
+func checkName(field, text string, checkExample func(string) error) error {
+	n, err := parseName(text, nil)
+	if err != nil {
+		return specs.Wrong(field, err.Error())
+	}
+	fixed := n.omitExpressions()
+	example := expandName(fixed, Message{Source: "drm/kind/id"})
+	if strings.ContainsAny(example, "{}") {
+		return specs.Wrong(field, "has unknown braces; "+knownPlaceholders)
+	}
+	if strings.Contains(fixed, "${") {
+		err = specs.Overlooked(field, "has a $ before {kind} or {id}; remove it")
+	}
+	return errors.Join(err, checkNameLen(field, text), checkExample(example))
+}

@@ -1,0 +1,181 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/metrics"
+)
+
+// makeMessages returns one message for each of the data.
+func makeMessages(data ...string) []Message {
+	messages := sampleMessages(len(data))
+	for i := range messages {
+		messages[i].Data = []byte(data[i])
+	}
+	return messages
+}
+
+func TestNameFromMessage(t *testing.T) {
+	m := makeMessages(`{"s": "BTC_DAI", "odd": "a.b/{id} *%ä", "n": 12345678901234567890123, "e": "", "o": {"l": [true], "a-b": 1.5}}`)[0]
+	for _, test := range []struct {
+		syntax     *nameSyntax
+		text, want string // want is empty for an error
+	}{
+		{keySyntax, "t.{data.s}", "t.BTC_DAI"},
+		{keySyntax, "{kind}.${lower(data.s)}.{id}", "websocket.btc_dai.feed"},
+		{keySyntax, "{{data.s}}.{data}.{my-data.x}", "{BTC_DAI}.{data}.{my-data.x}"},
+		{keySyntax, "{data.n}:{data.o.l[0]}:{data.o['a-b']}", "12345678901234567890123:true:1.5"},
+		{keySyntax, "{data.x?.y ?? 'other'}", "other"},
+		{keySyntax, "{data.odd}", "a.b/%7Bid%7D%20*%25%C3%A4"},
+		{keySyntax, "t.{'a'+data.odd[:1]}", "t.aa"},
+		{subjectSyntax, "{data.odd}", "a%2Eb/{id}%20%2A%25%C3%A4"},
+		{topicSyntax, "{data.odd}", "a.b_x2F_x7Bid_x7D_x20_x2A_x25_xC3_xA4"},
+		{topicSyntax, "{data.s}", "BTC_DAI"},
+		{keySyntax, "t.{data.x}", ""},
+		{keySyntax, "t.{data.x.y}", ""},
+		{keySyntax, "t.{data.e}", ""},
+		{keySyntax, "t.{data.o}", ""},
+	} {
+		name, err := parseName(test.text, test.syntax)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := name.expand(m); got != test.want || (err != nil) != (got == "") {
+			t.Errorf("%s becomes %q (%v), want %q", test.text, got, err, test.want)
+		}
+	}
+}
+
+// Any value gives a valid name of bounded length, and different values give different names.
+func FuzzNames(f *testing.F) {
+	f.Add("a/b", "a_x2Fb")
+	f.Add("a b", "a%20b")
+	f.Add("$JS.>\r\n", "{data.s}}")
+	f.Add(strings.Repeat("ä", 200)+"a", strings.Repeat("ä", 200)+"b")
+	valid := map[*nameSyntax]*regexp.Regexp{
+		keySyntax:     regexp.MustCompile(`^t\.[^{}\s]{1,128}$`),
+		subjectSyntax: regexp.MustCompile(`^t\.[^.*>$\s]{1,128}$`),
+		topicSyntax:   regexp.MustCompile(`^t\.[\w.-]{1,126}$`),
+	}
+	f.Fuzz(func(t *testing.T, a, b string) {
+		_ = checkTaggedName("stream", b) // must not panic
+		a, b = strings.ToValidUTF8(a, ""), strings.ToValidUTF8(b, "")
+		if a == "" || b == "" || a == b {
+			t.Skip()
+		}
+		for syntax, pattern := range valid {
+			name, _ := parseName("t.${data}", syntax)
+			got, err := name.expandAll(makeMessages(string(scan.AppendText(nil, a)), string(scan.AppendText(nil, b))))
+			if err != nil || got[0] == got[1] || !pattern.MatchString(got[0]) || !pattern.MatchString(got[1]) {
+				t.Errorf("%q and %q become %q (%v), want different matches of %s", a, b, got, err, pattern)
+			}
+		}
+	})
+}
+
+// A mistaken placeholder is an error, which a stored spec survives if a release accepted it.
+func TestMistakenPlaceholders(t *testing.T) {
+	const redis, nats = `"type": "redis", "url": "redis://x", "stream"`, `"type": "nats", "url": "nats://x", "subject"`
+	for _, test := range []struct{ field, names, want string }{
+		{redis, "t.{data.s} t.${data.s} {{data.s}} {user1} {node} {event.log} {app.v1} {data} {}", "valid"},
+		{redis, "{dta.s} {Data.s} {msg.s} {{.s}} {data.s {data.} ${ENV} ${id}", "overlooked"},
+		{nats, "t.{data.a.b} t.${data.n>1}.{id}", "valid"},
+		{nats, "t.${id}", "overlooked"},
+		{nats, "t.{s} t.${s} t.{data.} t..{data.s} *.{data.s}", "invalid"},
+		{`"type": "event", "topic"`, "{data.s} t.${data.s}", "valid"},
+		{`"type": "event", "topic"`, "t/{data.s} t.${id}", "invalid"},
+		{`"type": "file", "path"`, "{data.s} ${data.s}", "invalid"},
+		{`"type": "http", "url"`, "https://x/{data.s} https://x/{id}", "overlooked"},
+	} {
+		for name := range strings.FieldsSeq(test.names) {
+			var s struct {
+				Sink Spec `json:"sink"`
+			}
+			err := specs.Decode(fmt.Appendf(nil, `{"sink": {%s: %q}}`, test.field, name), &s, s.Sink.Check)
+			if (err == nil) != (test.want == "valid") || cluster.IsOverlooked(err) != (test.want == "overlooked") {
+				t.Errorf("%s: %s gives %v, want it to be %s", test.field, name, err, test.want)
+			}
+		}
+	}
+}
+
+// A message without a value becomes a gap or a dead letter at once, even if no other message follows it.
+func TestNamelessMessage(t *testing.T) {
+	for fields, want := range map[string]string{
+		``: "[t.a t._gap t.b t._gap], 2 dropped, settled to 4",
+		`, "on_error": "dead_letter", "dead_letter": {"topic": "dead"}`: "[t.a t.b dead dead], 0 dropped, settled to 4",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var topics []string
+			owner, dropped := &gatedStdout{dropped: map[string]int{}}, 0
+			set := NewSet(Options{
+				Meter: metrics.Meter{Dropped: func(_, _ string, n int) { dropped += n }},
+				Publish: func(_ context.Context, all []events.Event) []events.Receipt {
+					for _, e := range all {
+						topics = append(topics, e.Topic)
+					}
+					return make([]events.Receipt, len(all))
+				},
+			})
+			b := &owner.buffer
+			b.Open(set, readSpec(t, `{"type": "event", "topic": "t.{data.s}"`+fields+`}`), nil, cluster.Claim{Held: t.Context()}, owner)
+			defer b.Close(nil)
+			ctx := t.Context()
+			if err := errors.Join(b.Push(ctx, `{"s":"a"}`), b.Push(ctx, `{}`), b.Push(ctx, `{"s":"b"}`), b.Push(ctx, `pong`), b.Flush()); err != nil {
+				t.Fatal(err)
+			}
+			if got := fmt.Sprintf("%v, %d dropped, settled to %d", topics, dropped, owner.sent.Load()); got != want {
+				t.Errorf("published to %s, want %s", got, want)
+			}
+		})
+	}
+}
+
+func TestEveryTopicHasBackpressure(t *testing.T) {
+	var asked []string
+	set := NewSet(Options{Full: func(_ context.Context, topic string) error {
+		asked = append(asked, topic)
+		return nil
+	}})
+	s := set.Open(readSpec(t, `{"type": "event", "topic": "${data}"}`), ignore)
+	if err := s.attempt(t.Context(), makeMessages("a", "b", "a")); !errors.Is(err, errNoEvents) || !slices.Equal(asked, []string{"a", "b"}) {
+		t.Errorf("checked the topics %v (%v), want a and b", asked, err)
+	}
+}
+
+// expectUnsent makes one attempt, and expects it to leave the messages with the given sequence numbers.
+func expectUnsent(t *testing.T, s Sink, batch []Message, reason string, want ...uint64) {
+	t.Helper()
+	var got []uint64
+	err := s.attempt(t.Context(), batch)
+	if partial, ok := errors.AsType[*partialError](err); ok {
+		for _, m := range partial.messages {
+			got = append(got, m.Seq)
+		}
+	}
+	if !slices.Equal(got, want) || !strings.Contains(fmt.Sprint(err), reason) {
+		t.Errorf("%v are unsent (%v), want %v (%s)", got, err, want, reason)
+	}
+}
+
+func TestNamesAreLimited(t *testing.T) {
+	for placeholders, isRefused := range map[int]bool{100: false, 130: true} {
+		name := strings.Repeat("{data.s}", placeholders)
+		for _, err := range []error{(&natsSpec{Subject: name}).check(), (&redisSpec{Stream: name}).check(), (&redisSpec{Channel: name}).check()} {
+			if strings.Contains(fmt.Sprint(err), "more than 16384 bytes") != isRefused {
+				t.Errorf("%d placeholders: got %v; want a refusal for the length: %t", placeholders, err, isRefused)
+			}
+		}
+	}
+}
