@@ -30,7 +30,7 @@ linters:
       forbid:
         - pattern: ^(lease\.Store|cluster\.Store|control\.Store)\.(Commit|Read|List|Count|Follow|FollowRange|Silence)$|^cluster\.(Look|Watch|Retry)$
           msg: operations and reports belong to internal/control
-        - pattern: ^context\.With(Timeout|Deadline)(Cause)?$|^fence\.WithTimeout$
+        - pattern: ^context\.With(Timeout|Deadline)(Cause)?$
           msg: kinds and sinks use limit.WithTimeout, which checks the lease and excludes waits for a turn
         - pattern: ^context\.WithValue$
           msg: pass a parameter or a field; docs/internals/architecture.md lists the exceptions
@@ -153,9 +153,6 @@ linters:
         path-except: ^resources/[^/]+/
       - linters: [forbidigo]
         path: ^(test|internal/testing)/|_test\.go
-      - linters: [staticcheck] # deprecated names are still tested
-        path: _test\.go
-        text: "SA1019: \"?(github.com/drm-cluster/drm/|eventlog|metrics|specs|state)"
       - linters: [unparam] # test helpers read better with explicit arguments
         path: _test\.go
 

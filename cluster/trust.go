@@ -346,18 +346,6 @@ func (g *Guarded) Leases() []LeaseID {
 	return ids
 }
 
-// After merges g with a report that arrived before it but may be newer. Leases that only the other report has named
-// count as live.
-//
-// Deprecated: reports arrive in order, so use the last one.
-func (g Guarded) After(earlier Guarded) Guarded {
-	if g.Term == earlier.Term && g.Named < earlier.Named {
-		g.Live = append(slices.Clone(g.Live), Span{g.Named, earlier.Named - 1})
-		g.Named = earlier.Named
-	}
-	return g
-}
-
 // notifySupervisor calls Config.Guard with the term's leases and the earliest trust deadline. A lost lease without
 // runners has no deadline, because nothing can overrun there. A lease that is granted but not yet added to the term
 // carries no keys.

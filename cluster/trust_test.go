@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -168,28 +167,6 @@ func TestSpansCoverAll(t *testing.T) {
 			if !slices.Contains(ids, g.Term.Lease(n)) {
 				t.Fatalf("lease %d is not in %v", n, g.Live)
 			}
-		}
-	}
-}
-
-// Merging reordered reports loses no lease.
-func TestGuardReportsMayBeReordered(t *testing.T) {
-	old := Guarded{Term: 7, Named: 3, Live: []Span{{0, 2}}}
-	young := Guarded{Term: 7, Named: 6, Live: []Span{{0, 0}, {4, 5}}}
-	for _, c := range []struct {
-		words []Guarded
-		want  string
-	}{
-		{[]Guarded{old, young}, "6 [{0 0} {4 5}]"},
-		{[]Guarded{young, old}, "6 [{0 2} {3 5}]"},
-		{[]Guarded{old, {Term: 8, Named: 1}}, "1 []"},
-	} {
-		var known Guarded
-		for _, g := range c.words {
-			known = g.After(known)
-		}
-		if got := fmt.Sprint(known.Named, " ", known.Live); got != c.want {
-			t.Errorf("after %v: %s, want %s", c.words, got, c.want)
 		}
 	}
 }

@@ -9,9 +9,8 @@ import (
 var certificateDesc = newGaugeDesc("drm_certificate_expiry_timestamp_seconds",
 	"Unix time at which the first certificate with this use expires; absent for a use without certificates.", "use")
 
-// CollectCertificates registers the gauge of certificates, which calls read at each scrape. It is not a method, because
-// the public package metrics embeds Metrics.
-func CollectCertificates(m *Metrics, read func() []certs.Expiry) {
+// CollectCertificates registers the gauge of certificates, which calls read at each scrape.
+func (m *Metrics) CollectCertificates(read func() []certs.Expiry) {
 	m.registry.MustRegister(certificateCollector(read))
 }
 

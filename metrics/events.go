@@ -117,7 +117,7 @@ func (m *Metrics) Observe(e cluster.Event) {
 		m.events.changes.WithLabelValues(knownLabel(e.Reason, ChangeReasons)).Inc()
 	case cluster.Started:
 		m.events.starts.WithLabelValues(knownLabel(e.Key.Kind, m.kinds)).Inc()
-		ObserveGap(m, e.Reason, e.Gap)
+		m.ObserveGap(e.Reason, e.Gap)
 	case cluster.Stopped:
 		m.events.stops.WithLabelValues(knownLabel(e.Reason, stopReasons)).Inc()
 		if e.Gap >= 0 {
@@ -141,8 +141,8 @@ func (m *Metrics) Observe(e cluster.Event) {
 func eventLabel(t cluster.EventType) string { return strings.ReplaceAll(string(t), " ", "_") }
 
 // ObserveGap records the downtime before a run. change is its Claim.Change. gap is negative if there was no downtime,
-// or its length is unknown. ObserveGap is not a method, because the public package metrics embeds Metrics.
-func ObserveGap(m *Metrics, change string, gap time.Duration) {
+// or its length is unknown.
+func (m *Metrics) ObserveGap(change string, gap time.Duration) {
 	if gap >= 0 {
 		m.events.gaps.WithLabelValues(knownLabel(change, ChangeReasons)).Observe(gap.Seconds())
 	} else if change == cluster.ChangeTakeover || change == cluster.ChangeHandOff {

@@ -111,7 +111,7 @@ func TestDeliveryMeter(t *testing.T) {
 }
 
 func TestBacklog(t *testing.T) {
-	m, backlog := newKindMetrics(testOptions{}), 7
+	m, backlog := newKindMetrics(), 7
 	m.CollectBacklog(func() int { return backlog })
 	expectSeries(t, m, map[string]float64{"drm_event_backlog": 7})
 	backlog = 3

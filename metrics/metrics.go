@@ -26,12 +26,8 @@ import (
 
 // Options configures New.
 type Options struct {
-	Node     string // the node's ID; if empty, call Name later
 	Version  string // the program's version, such as v1.2.3; optional
 	Revision string // the program's source revision; optional
-	// Kinds are the kinds that the program handles. Other kinds are counted as "other", because users choose kind names
-	// and label values must be bounded.
-	Kinds []string
 	// Log receives errors from gathering metrics. It may be nil.
 	Log *slog.Logger
 	// DroppedLogs returns the number of dropped log lines. It may be nil.
@@ -40,8 +36,6 @@ type Options struct {
 	// number of recent crashes by node. Each may be nil, and is called at every scrape after Collect.
 	CertificateExpiry func() time.Time
 	RecentCrashes     func() map[string]int
-	// States are the resource states that the kinds report, in addition to those of package cluster.
-	States []string
 }
 
 // Metrics is one node's metrics in a registry of its own. All methods may be called concurrently; none blocks.
@@ -74,11 +68,7 @@ func New(o Options) *Metrics {
 	)
 	with := promauto.With(m.registry)
 	registerBuildInfo(with, o)
-	if o.Node != "" {
-		m.Name(o.Node)
-	}
 	m.events = newEventMetrics(with)
-	m.Know(o.Kinds, o.States)
 	m.store = newStoreMetrics(with)
 	m.stateWrites = newStateMetrics(with)
 	m.logLines = newCounters(with, "drm_log_messages_total", "Log lines, by level.", "level", logLevels)
@@ -86,7 +76,9 @@ func New(o Options) *Metrics {
 	return m
 }
 
-// Know registers kinds and states in addition to Options.Kinds and Options.States. Call it before Collect.
+// Know registers the kinds that the program handles, and the states that they report beside those of package cluster.
+// Others are counted as "other", because users choose the names, and label values must be bounded. Call it before
+// Collect.
 func (m *Metrics) Know(kinds, states []string) {
 	m.kinds = slices.Compact(slices.Sorted(slices.Values(append(m.kinds, kinds...))))
 	m.states = append(m.states, states...)
@@ -123,7 +115,7 @@ func registerBuildInfo(with promauto.Factory, o Options) {
 	}).Set(1)
 }
 
-// Name registers drm_node_info with the node's ID. Call it once, and only if Options.Node was empty.
+// Name registers drm_node_info with the node's ID. Call it once.
 func (m *Metrics) Name(node string) {
 	promauto.With(m.registry).NewGauge(prometheus.GaugeOpts{
 		Name:        "drm_node_info",
@@ -131,10 +123,6 @@ func (m *Metrics) Name(node string) {
 		ConstLabels: prometheus.Labels{"node": node},
 	}).Set(1)
 }
-
-// Collector returns a collector of drm's metrics for a program's registry. Unlike with Export, the metrics can't be
-// removed from that registry again.
-func (m *Metrics) Collector() prometheus.Collector { return newExporter(m.registry) }
 
 // otherLabel replaces every label value that is not known in advance.
 const otherLabel = "other"

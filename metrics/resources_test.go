@@ -12,7 +12,7 @@ import (
 )
 
 func TestResourceMetricsAreSelectedAndBounded(t *testing.T) {
-	m, counts := New(Options{Node: "a"}), rates.New("a", nil)
+	m, counts := New(Options{}), rates.New("a", nil)
 	counts.MessageKinds = []string{"websocket"}
 	observe := CollectResources(m.Registry(), []string{"websocket/vip", "*/bulk-*"}, counts)
 	start := func(kind, id string) cluster.Key {

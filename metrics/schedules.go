@@ -35,8 +35,7 @@ var (
 
 // CollectSchedules registers the metrics of schedules, which call read at each scrape. read returns false if the
 // schedules are unknown. It may be called concurrently, and delays the scrape for as long as it blocks.
-// CollectSchedules is not a method, because the public package metrics embeds Metrics.
-func CollectSchedules(m *Metrics, read func() (schedules []control.Schedule, known bool)) {
+func (m *Metrics) CollectSchedules(read func() (schedules []control.Schedule, known bool)) {
 	m.registry.MustRegister(scheduleCollector(read))
 }
 

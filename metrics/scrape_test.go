@@ -27,7 +27,7 @@ import (
 
 // newTestMetrics returns the metrics of a new node whose gauges read stats.
 func newTestMetrics(stats cluster.Stats) *KindMetrics {
-	m := newKindMetrics(testOptions{Node: "a", Version: "v1.2.3", Revision: "abc", Kinds: []string{"websocket", "redis"}})
+	m := newKindMetrics("websocket", "redis")
 	m.Collect(func() cluster.Stats { return stats })
 	m.CollectBacklog(func() int { return 0 })
 	return m
@@ -37,12 +37,12 @@ func newTestMetrics(stats cluster.Stats) *KindMetrics {
 func newMetricsWithSchedule() *KindMetrics {
 	m := newTestMetrics(cluster.Stats{})
 	run := control.RunReport{Run: control.Run{Result: control.RunSucceeded}, DurationMS: new(int64(1500))}
-	CollectSchedules(m.Metrics, func() ([]control.Schedule, bool) {
+	m.CollectSchedules(func() ([]control.Schedule, bool) {
 		return []control.Schedule{{Name: "backup", Runs: []control.RunReport{run}}}, true
 	})
 	CollectAlarm(m.Metrics, func() string { return "" })
 	CollectEndpoints(m.Metrics, func() map[string]error { return map[string]error{"127.0.0.1:2379": nil} })
-	CollectCertificates(m.Metrics, func() []certs.Expiry { return []certs.Expiry{{Use: certs.UseListen}} })
+	m.CollectCertificates(func() []certs.Expiry { return []certs.Expiry{{Use: certs.UseListen}} })
 	return m
 }
 
@@ -213,7 +213,7 @@ func TestScrape(t *testing.T) {
 	stats := func() cluster.Stats {
 		return cluster.Stats{At: time.Now(), Term: 7, Planned: true, Trust: time.Hour, Resources: map[string]int{"websocket": 3, "redis": 1}}
 	}
-	m := newKindMetrics(testOptions{Node: "a", Kinds: []string{"websocket"}})
+	m := newKindMetrics("websocket")
 	m.Collect(stats)
 	body := fetchMetrics(t, server.New(server.Options{
 		Cluster: server.Cluster{Stats: stats}, Control: control.New(control.Config{}), Metrics: m.Handler(), Node: "a",

@@ -72,7 +72,7 @@ func TestGauges(t *testing.T) {
 func TestStateFallsToZero(t *testing.T) {
 	var now atomic.Pointer[cluster.Stats]
 	now.Store(&cluster.Stats{Held: map[string]map[string]int{"websocket": {"dreaming": 3}}})
-	m := newKindMetrics(testOptions{Kinds: []string{"websocket"}})
+	m := newKindMetrics("websocket")
 	m.Collect(func() cluster.Stats { return *now.Load() })
 	expectSeries(t, m, map[string]float64{`drm_resources{kind="websocket",state="dreaming"}`: 3})
 	now.Store(&cluster.Stats{})

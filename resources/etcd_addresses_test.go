@@ -27,9 +27,9 @@ import (
 // expectBlocked checks whether the egress guard refuses each address as etcd's. It opens no socket.
 func expectBlocked(t *testing.T, a *etcdAddresses, want bool, addresses ...string) {
 	t.Helper()
-	egressGuard := &egress.Guard{AllowLoopback: true, AllowPrivate: true, StoreNow: a.current}
+	egressGuard := &egress.Guard{AllowLoopback: true, AllowPrivate: true, Store: a.current}
 	for _, address := range addresses {
-		err := egressGuard.Dialer().Control("tcp4", strings.TrimPrefix(address, "http://"), nil)
+		err := egressGuard.Dialer(egress.Network{}).Control("tcp4", strings.TrimPrefix(address, "http://"), nil)
 		if blocked, ok := errors.AsType[*egress.BlockedError](err); (ok && blocked.Reason == metrics.BlockStore) != want {
 			t.Errorf("%s: %v; want it blocked as etcd: %v", address, err, want)
 		}

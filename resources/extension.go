@@ -144,7 +144,7 @@ func (o Options) newDependencies(env node.Env, meter metrics.Meter, topicFull fu
 	}
 	etcd := newEtcdAddresses(env.Etcd, env.Log)
 	egressGuard := &egress.Guard{
-		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, StoreNow: etcd.current,
+		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, Store: etcd.current,
 		Descriptors: files.Resources, Meter: meter,
 	}
 	e := dependencies{

@@ -222,19 +222,9 @@ func parseTime(text string) (time.Time, error) {
 	return t, nil
 }
 
-// Of converts a value from an external log to an event, by the same rules as for the cluster's topics: an envelope is
-// unpacked, and any other value becomes the data. topic and id must be results of TopicOf and IDOf.
-//
-// Deprecated: Use OfMessage, then Event.Call.
-func Of(topic, id string, at int64, value []byte) events.Event {
-	e := events.Event{Topic: topic, ID: id, At: events.Position{Rev: at, Name: topic + "/" + id}}
-	decodeEvent(&e, value)
-	return e
-}
-
 // OfMessage converts a message from an external log to an event. If the headers include ce-specversion, it uses the
-// binary mode of CloudEvents; otherwise it decodes value as Of does. The event has no ID until Call sets it. OwnID
-// holds the message's own id.
+// binary mode of CloudEvents; otherwise it unpacks an envelope, and takes any other value as the data. The event has no
+// ID until AssignID sets it. OwnID holds the message's own id.
 func OfMessage(topic string, at int64, header map[string][]string, value []byte) events.Event {
 	fromHeaders, err := ReadHeaders(header, value)
 	binary := false

@@ -11,7 +11,8 @@ import (
 // Every value is an event that can be encoded as JSON.
 func FuzzEvent(f *testing.F) {
 	f.Fuzz(func(t *testing.T, value []byte) {
-		e := eventlog.Of("orders", "a", 1, value)
+		e := eventlog.OfMessage("orders", 1, nil, value)
+		eventlog.AssignID(&e, "a")
 		if e.Type == "" || e.Source == "" || e.ID != "a" {
 			t.Errorf("%q is of type %q from %q with id %q", value, e.Type, e.Source, e.ID)
 		}
@@ -28,7 +29,7 @@ func FuzzCloudEvent(f *testing.F) {
 		if err != nil {
 			return
 		}
-		stored := eventlog.Of("orders", "a", 1, body)
+		stored := eventlog.OfMessage("orders", 1, nil, body)
 		if e.Type != "" && stored.Type != e.Type || !bytes.Equal(stored.Data, e.Data) {
 			t.Errorf("%q is read as type %q with %q, and where it lies as type %q with %q", body, e.Type, e.Data, stored.Type, stored.Data)
 		}

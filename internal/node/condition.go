@@ -93,7 +93,7 @@ func (n *Node) readCondition() Condition {
 
 // Certificates returns the expiries of all certificates on which the node depends.
 func (n *Node) Certificates() []certs.Expiry {
-	all := slices.Clone(server.ReadExpiries(n.access))
+	all := slices.Clone(n.access.ReadExpiries())
 	if n.etcd != nil {
 		all = append(all, n.etcd.Certificates()...)
 	}

@@ -155,7 +155,7 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 		return err
 	}
 	if n.cfg.Sandbox != nil {
-		server.DisableCalls(n.access)
+		n.access.DisableCalls()
 	}
 	n.locker, n.schedules = n.newLocker(), schedule.NewGroup(n.store, n.cfg.TTL)
 	n.book = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Restart: n.restartResource, Log: n.log})
@@ -172,8 +172,8 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	n.snapshots = newSnapshotView(n.api, n.ID())
 	metrics.CollectAlarm(n.metrics, n.api.Alarm)
 	metrics.CollectEndpoints(n.metrics, n.readEndpointErrors)
-	metrics.CollectSchedules(n.metrics, newScheduleReader(n).readSchedules)
-	metrics.CollectCertificates(n.metrics, n.Certificates)
+	n.metrics.CollectSchedules(newScheduleReader(n).readSchedules)
+	n.metrics.CollectCertificates(n.Certificates)
 	if n.cfg.Registerer != nil {
 		unregister, err := n.metrics.Export(n.cfg.Registerer)
 		if err != nil {

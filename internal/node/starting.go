@@ -7,7 +7,6 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/metrics"
 )
 
 // DeferStart makes each run of a registered kind count as starting, and its gap continue, until the run first reports a
@@ -40,7 +39,7 @@ func (r *deferredRunner) Run(ctx context.Context, c cluster.Claim) error {
 			if followsGap && !c.LastRun.IsZero() {
 				gap = max(time.Since(c.LastRun), 0)
 			}
-			metrics.ObserveGap(r.node.metrics, c.Change, gap)
+			r.node.metrics.ObserveGap(c.Change, gap)
 		})
 	}
 	return r.Runner.Run(ctx, c)

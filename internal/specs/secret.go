@@ -23,8 +23,6 @@ type Secret struct {
 }
 
 // Literal returns a Secret with the literal value s.
-//
-// Deprecated: Decode a JSON string into a Secret, as specs do.
 func Literal(s string) Secret { return Secret{literal: s} }
 
 // Written returns the literal value and true, or false if s is a reference. A literal can be validated when the spec is

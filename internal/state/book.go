@@ -66,11 +66,6 @@ var (
 // runStartTimeout is how long a write waits for Run to be called, because a program may start the node's loop first.
 const runStartTimeout = 5 * time.Second
 
-// Open is New on etcd.
-//
-// Deprecated: Use New.
-func Open(store *lease.Store, o Options) *Book { return New(store, o) }
-
 // New returns a Book for store. It commits nothing until Run is called.
 func New(store Store, o Options) *Book {
 	if o.Log == nil {

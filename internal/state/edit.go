@@ -88,23 +88,6 @@ func (p *Page) commitEdits(ctx context.Context, edits []Edit) (applied []bool, e
 	return applied, nil
 }
 
-// Resources calls each for every resource of a kind whose ID begins with prefix. It reads in pages.
-//
-// Deprecated: List the specs with Book.Store.
-func (p *Page) Resources(ctx context.Context, kind, prefix string, each func(k cluster.Key, spec []byte, rev int64)) error {
-	below := cluster.ResourcePath(cluster.Key{Kind: kind})
-	err := p.book.store.List(ctx, lease.Range{Below: below + prefix}, func(b cluster.Batch) error {
-		for _, r := range b.Records {
-			each(cluster.Key{Kind: kind, ID: r.Path[len(below):]}, r.Value, r.Rev)
-		}
-		return nil
-	})
-	if err != nil {
-		return fmt.Errorf("list resources for %s: %w", p.key, err)
-	}
-	return nil
-}
-
 // ReadSpecAt returns the spec of the Page's resource as it was at a revision; its Rev is 0 if there was none. The error
 // is lease.ErrForgotten if etcd has compacted that revision.
 func (p *Page) ReadSpecAt(ctx context.Context, rev int64) (spec cluster.Record, err error) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/lease"
 )
 
 func target(id string) cluster.Key { return cluster.Key{Kind: "websocket", ID: id} }
@@ -32,7 +33,13 @@ func TestEditsAreAtomic(t *testing.T) {
 	specs, revs := map[string]string{}, map[string]int64{}
 	list := func() {
 		clear(specs)
-		err := p.Resources(testContext(t), "websocket", "", func(k cluster.Key, spec []byte, rev int64) { specs[k.ID], revs[k.ID] = string(spec), rev })
+		below := path("")
+		err := s.List(testContext(t), lease.Range{Below: below}, func(b cluster.Batch) error {
+			for _, r := range b.Records {
+				specs[r.Path[len(below):]], revs[r.Path[len(below):]] = string(r.Value), r.Rev
+			}
+			return nil
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -43,7 +43,7 @@ func open(t testing.TB, endpoints []string, configure ...func(*lease.Config)) *l
 // runBook runs a Book until the test ends.
 func runBook(t testing.TB, s *lease.Store, o Options) *Book {
 	t.Helper()
-	b := Open(s, o)
+	b := New(s, o)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {

@@ -221,7 +221,7 @@ func TestWaitingWritesAreBatched(t *testing.T) {
 func TestOneRefusedWriteHarmsNoOther(t *testing.T) {
 	t.Parallel()
 	s := open(t, etcdtest.Start(t).Endpoints())
-	b := Open(s, Options{})
+	b := New(s, Options{})
 	var good, bad []*pendingWrite
 	for i := range 3 {
 		good = append(good, b.Page(claim(t, s, fmt.Sprint("good", i))).newWrite(nil, []Change{put("x", "…")}))

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"unicode/utf8"
 
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/lazy"
@@ -43,7 +44,7 @@ func (s *spec) parseBody(p *page) (data any, err error) {
 
 func (s *spec) parseJSON(raw []byte) (any, error) {
 	if len(raw) < lazy.MinSize {
-		return expr.ParseExact(raw)
+		return scan.ParseExact(raw)
 	}
 	return lazy.ParseJSON(raw, int(s.MaxBody))
 }

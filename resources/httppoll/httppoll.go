@@ -155,7 +155,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 	})
 	p.store.feed, p.stream, p.nameWarning = p.feed, p.newStream(c), CheckEventNames(c.Spec)
 	c.Report, c.Held = p.feed.Show, p.feed.DeliveryContext()
-	p.loop = r.pulls.StreamLoop(ctx, &s.Spec, c, p.store.record.Last, p.stream)
+	p.loop = r.pulls.Loop(ctx, &s.Spec, c, p.store.record.Last, p.stream)
 	p.loop.UseTokens(p.feed.Tokens)
 	p.loop.UseTriggers(p.store.runState)
 	return p, nil

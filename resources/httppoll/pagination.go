@@ -122,7 +122,7 @@ func (r *round) request(w *paging.Pager) (*polling.Answer, error) {
 	c := &connection{spec: r.spec, stream: p.stream, out: r.out, pager: w}
 	q := w.MakeQuestion(r.record.Validators)
 	q.LastID = stream.UsableID(r.record.EventID)
-	q.Events = func(events []polling.Event) error {
+	q.Events = func(events []stream.Event) error {
 		p.warnOfUnnamedEvent(events)
 		return c.deliverEvents(events)
 	}

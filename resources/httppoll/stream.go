@@ -78,7 +78,7 @@ func (p *poller) newStream(c cluster.Claim) *stream.Stream {
 
 // warnOfUnnamedEvent logs p.nameWarning for the first event of a run that has data and no name, unless the server has
 // written the name "message" before. The status doesn't show it, because the spec may be meant to skip such events.
-func (p *poller) warnOfUnnamedEvent(events []polling.Event) {
+func (p *poller) warnOfUnnamedEvent(events []stream.Event) {
 	for _, e := range events {
 		switch {
 		case p.nameWarning == nil:
@@ -116,7 +116,7 @@ type connection struct {
 }
 
 // deliverEvents serves polling.Question.Events. The position advances only when the sink has the events.
-func (c *connection) deliverEvents(events []polling.Event) error {
+func (c *connection) deliverEvents(events []stream.Event) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.identifier == nil {
@@ -183,7 +183,7 @@ func (c *connection) endQuietGap() {
 }
 
 // identifyEvent returns the id that the server has given to an event, or "", and judges the resume by it.
-func (c *connection) identifyEvent(e polling.Event) string {
+func (c *connection) identifyEvent(e stream.Event) string {
 	id, jumped := c.identifier.Identify(e)
 	switch {
 	case jumped:
@@ -196,7 +196,7 @@ func (c *connection) identifyEvent(e polling.Event) string {
 }
 
 // queueEvent queues the messages for an event. It returns a *polling.Trouble if the event ends the stream.
-func (c *connection) queueEvent(e polling.Event) error {
+func (c *connection) queueEvent(e stream.Event) error {
 	feed := c.out.feed
 	feed.Observe("event", e.ID, e.Data)
 	feed.CountMessage()
@@ -249,7 +249,7 @@ func (c *connection) queueEvent(e polling.Event) error {
 }
 
 // makeItems applies the rules to an event that is not deduplicated. id is the result of identifyEvent.
-func (c *connection) makeItems(p *page, e polling.Event, id string, value any) pipeline.Batch {
+func (c *connection) makeItems(p *page, e stream.Event, id string, value any) pipeline.Batch {
 	m, env := pipeline.Item{ID: id, Type: typeBody, Data: e.Data, Since: c.stream.Watermark.FindGapStart()}, p.makeItemEnv(value)
 	if c.spec.Emit == emitChanged && !c.spec.Items.Empty() {
 		m.Type = typeItem
@@ -271,7 +271,7 @@ func (c *connection) extractCursor(p *page) {
 }
 
 // parseEvent returns an event as a page, and its parsed data. The page has ids if its items are to be deduplicated.
-func (c *connection) parseEvent(a *polling.Answer, e polling.Event) (p *page, value any, err error) {
+func (c *connection) parseEvent(a *polling.Answer, e stream.Event) (p *page, value any, err error) {
 	s := c.spec
 	p = &page{source: a, body: e.Data}
 	p.Status, p.Page, p.Cursor, p.Event = a.Status, 1, c.out.record.Cursor, e.Name

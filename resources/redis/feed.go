@@ -98,7 +98,7 @@ func (f *feed) queueItem(i item) {
 	env, endTurn := exprEnv{}, func() {}
 	if f.spec.NeedsData() {
 		endTurn = f.out.AwaitParsing(i.data)
-		env = exprEnv{Channel: i.channel, Pattern: i.pattern, ID: i.id, Time: time.Now(), Data: expr.ParseMembers(i.data, f.spec.members)}
+		env = exprEnv{Channel: i.channel, Pattern: i.pattern, ID: i.id, Time: time.Now(), Data: expr.ParseData(i.data, f.spec.members...)}
 	}
 	var items [1]pipeline.Item // enough for most messages
 	whole := pipeline.Item{ID: i.id, Type: "drm.redis.message", Subject: i.channel, Data: i.data, Since: i.since}

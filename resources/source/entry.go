@@ -10,7 +10,6 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
@@ -85,7 +84,7 @@ func (s *spec) parseEntry(raw json.RawMessage) (id string, spec []byte, err erro
 	}
 	e := idEnv{}
 	if !s.ID.Empty() || !s.Template.Empty() {
-		e.Data, err = expr.ParseExact(raw)
+		e.Data, err = scan.ParseExact(raw)
 		if err != nil {
 			return "", nil, err
 		}
@@ -124,7 +123,7 @@ func (s *spec) entryID(members map[string]json.RawMessage, e idEnv) (string, err
 			return "", fmt.Errorf("evaluate id: %w", err)
 		}
 	} else if raw := members["id"]; raw != nil {
-		if value, err = expr.ParseExact(raw); err != nil {
+		if value, err = scan.ParseExact(raw); err != nil {
 			return "", err
 		}
 	}

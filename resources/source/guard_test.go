@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
-	"github.com/drm-cluster/drm/resources/internal/expr"
 )
 
 // buildSpec returns the spec that a source with the given expression makes of an entry with the id a and the member x.
@@ -19,7 +18,7 @@ func buildSpec(t *testing.T, expression, x string) (spec, plain string, err erro
 		t.Fatalf("%s: %v", expression, err)
 	}
 	entry := []byte(`{"id": "a", "x": ` + x + `, "note": "${secret:k} {id}", "unused": {"from_env": "K"}, "from_env": "K"}`)
-	data, err := expr.ParseExact(entry)
+	data, err := scan.ParseExact(entry)
 	if err != nil {
 		t.Fatalf("%s: %v", x, err)
 	}

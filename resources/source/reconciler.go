@@ -54,7 +54,7 @@ func (r *Runner) newReconciler(ctx context.Context, c cluster.Claim) (*reconcile
 	h.claim.Spec, h.claim.Past = nil, nil // no longer needed
 	h.memory = footprint.NewReservation()
 	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
-	h.loop = r.o.Pulls.StreamLoop(ctx, &s.Spec, c, polling.Last{}, &stream.Stream{Options: new(stream.Defaults()), Memory: &h.memory})
+	h.loop = r.o.Pulls.Loop(ctx, &s.Spec, c, polling.Last{}, &stream.Stream{Options: new(stream.Defaults()), Memory: &h.memory})
 	return h, nil
 }
 

@@ -30,7 +30,6 @@ import (
 	"log/slog"
 	"maps"
 	"sort"
-	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -55,7 +54,7 @@ var Key = cluster.Key{Kind: Kind, ID: "topics"}
 type Options struct {
 	Store  *lease.Store
 	Book   *state.Book
-	Log    *eventlog.Log          // the node's; default: one for each run
+	Log    *eventlog.Log          // the node's
 	Clock  func() cluster.Instant // default: lease.Boottime
 	Meter  metrics.Meter
 	Logger *slog.Logger // optional
@@ -144,9 +143,6 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	if c.Key != Key {
 		return cluster.Permanent(fmt.Errorf("hold %s: the only resource of this kind is %s; delete this one", c.Key, Key))
 	}
-	if r.log == nil {
-		return r.runWithOwnLog(ctx, c)
-	}
 	h, err := r.newTrimmer(s, c)
 	if err != nil {
 		return err
@@ -175,18 +171,6 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 			return errors.Join(err, h.saveAges())
 		}
 	}
-}
-
-// runWithOwnLog is Run for a Runner without Options.Log.
-func (r *Runner) runWithOwnLog(ctx context.Context, c cluster.Claim) error {
-	own := *r
-	own.log = eventlog.Open(r.store, eventlog.Options{Memory: 1, Log: r.logger})
-	var following sync.WaitGroup
-	defer following.Wait()
-	logCtx, stop := context.WithCancel(ctx)
-	defer stop()
-	following.Go(func() { _ = own.log.Run(logCtx) })
-	return own.Run(ctx, c)
 }
 
 // newTrimmer returns the state for a new run, with the ageIndex and graceStarts that the previous holder stored.

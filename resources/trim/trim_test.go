@@ -257,16 +257,3 @@ func TestMarksOfAnotherStoreAreIgnored(t *testing.T) {
 	r.advance(time.Minute, h)
 	r.expectEvents("a/e000001")
 }
-
-// A Runner without a Log, as programs of earlier releases create it, follows the log itself.
-func TestRunnerWithoutALogTrims(t *testing.T) {
-	r := newRig(t)
-	r.runner.log = nil
-	r.publish("a", 1, 3)
-	ctx, cancel := context.WithCancel(r.ctx)
-	defer cancel()
-	_ = r.runner.Run(ctx, cluster.Claim{
-		Key: Key, Spec: []byte(`{"max_events":1}`), Epoch: r.put(cluster.ClaimPath(Key), "{}"), Held: r.ctx, Report: func(cluster.Condition) { cancel() },
-	})
-	r.expectEvents("a/e000003")
-}

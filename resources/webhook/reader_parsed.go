@@ -62,7 +62,7 @@ func (c *parseCache) findParse(key parseKey, data []byte, members []string) func
 	}
 	c.newer[key] = sync.OnceValue(func() any {
 		const entryBytes = 200
-		value := expr.ParseMembers(data, members)
+		value := expr.ParseData(data, members...)
 		size := entryBytes + measureParsed(value)
 		c.mu.Lock()
 		defer c.mu.Unlock()

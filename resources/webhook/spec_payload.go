@@ -37,7 +37,7 @@ func (s *spec) buildRequest(e events.Event, hidden *secrets.Set) (m httpclient.M
 	m = httpclient.Message{ID: e.ID, Header: http.Header{}, Once: s.Delivery == modeOnce}
 	values := lazyExprEnv(e)
 	if !s.Transform.Empty() {
-		if err := s.Make(values(), &e.Data, &e.ContentType); err != nil {
+		if err := s.Make(nil, values(), &e.Data, &e.ContentType); err != nil {
 			return m, err
 		}
 	}

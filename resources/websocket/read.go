@@ -220,9 +220,9 @@ func (s *session) parseMessage(m *received) {
 		s.extendDeadlines(time.Since(begun))
 	}
 	if s.established {
-		m.values.Data = expr.ParseMembers(m.data, s.spec.members)
+		m.values.Data = expr.ParseData(m.data, s.spec.members...)
 	} else {
-		m.values.Data = expr.ParseMembers(m.data, nil)
+		m.values.Data = expr.ParseData(m.data)
 	}
 }
 

@@ -114,7 +114,7 @@ func (sock *socket) logIn(ctx context.Context) error {
 	if from := sock.spec.URLFrom; from != nil && hasAuth(&from.Auth) {
 		timeout := limit.WithTimeout(ctx, time.Duration(from.Timeout), from.timeoutError("url_from"))
 		defer timeout.Cancel()
-		if _, err = sock.httpClients.url.Header(timeout); err != nil {
+		if _, _, err = sock.httpClients.url.Authorize(timeout); err != nil {
 			err = fmt.Errorf("request url_from: %w", err)
 		}
 	}

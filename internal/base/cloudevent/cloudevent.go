@@ -44,11 +44,6 @@ func (e *CloudEvent) add(a attribute) {
 	e.attributes = append(e.attributes, a)
 }
 
-// Reset replaces the event's data and clears its attributes, keeping their memory for reuse.
-func (e *CloudEvent) Reset(contentType string, data []byte) {
-	e.ContentType, e.Data, e.attributes = contentType, data, e.attributes[:0]
-}
-
 // MarshalJSON implements json.Marshaler.
 func (e CloudEvent) MarshalJSON() ([]byte, error) {
 	return e.AppendJSON(make([]byte, 0, 512+len(e.Data)))

@@ -11,8 +11,6 @@ import (
 )
 
 const (
-	// AllAccounts stands for every account of a host.
-	AllAccounts = "*"
 	// refusalsToPause is the number of accounts in a row whose refusal pauses their host.
 	refusalsToPause = 3
 	// The time between two probes of a paused host is half the pause so far, within these bounds.
@@ -103,7 +101,7 @@ func (c *Cooldowns) Check(host, account string) (left time.Duration, isPaused bo
 	if h == nil {
 		return 0, false
 	}
-	return max(0, time.Until(h.accounts[account]), time.Until(h.accounts[AllAccounts])), h.isPaused()
+	return max(0, time.Until(h.accounts[account])), h.isPaused()
 }
 
 // RecordServed ends the pause of a host that has served a request. The account's cooldown goes on, because the request

@@ -10,7 +10,8 @@ import (
 	"strconv"
 )
 
-// ParseExact parses one JSON value. Integers that fit become int, and every other number stays a json.Number.
+// ParseExact parses one JSON value. Integers that fit become int, and every other number stays a json.Number,
+// which keeps its digits.
 func ParseExact(data []byte) (any, error) { return ParseMembers(data, nil) }
 
 // ParseMembers is ParseExact for a caller that reads only the named members, if data is an object. The others are

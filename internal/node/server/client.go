@@ -50,9 +50,8 @@ func (a *Access) Caller() *Caller {
 	return NewCaller(Caller{CAFile: a.NodeCAFile, node: a})
 }
 
-// DisableCalls makes the callers of a simulated node fail without connecting. A method would be public, through
-// api.Access.
-func DisableCalls(a *Access) { a.offline = true }
+// DisableCalls makes the callers of a simulated node fail without connecting.
+func (a *Access) DisableCalls() { a.offline = true }
 
 // Send sends a message through the node that holds a websocket. by is the ID of the forwarding node, or empty. A
 // *net.OpError with the Op "dial" means that nothing was sent.

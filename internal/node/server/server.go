@@ -34,8 +34,6 @@ import (
 type Options struct {
 	Cluster Cluster
 	Control *control.Client
-	// Without lists the paths of routes that are not served, nor those below them.
-	Without []string
 	// ReadTopic reads the events of a topic: eventlog.Look on the node's store.
 	ReadTopic func(ctx context.Context, topic string, after *events.Position, most int) (eventlog.Excerpt, error)
 	// ExtraRoutes lists additional routes.
@@ -242,9 +240,7 @@ func (s *server) routes() []route {
 		}
 		routes = append(routes, route{method, r.Path, r.Description, s.jsonHandler(r.Answer), needs})
 	}
-	return slices.DeleteFunc(routes, func(r route) bool {
-		return slices.ContainsFunc(s.Without, func(path string) bool { return strings.HasPrefix(r.path+"/", path+"/") })
-	})
+	return routes
 }
 
 // loopHandler returns a handler that calls handle with a loop slot and queryTimeout, and sends its result or error as

@@ -99,9 +99,8 @@ func (a *Access) loadPortTLS() (*portTLS, error) {
 	return p, nil
 }
 
-// ReadExpiries returns the expiries of the certificates of the port and of its CAs. A method would be public, through
-// api.Access.
-func ReadExpiries(a *Access) []certs.Expiry {
+// ReadExpiries returns the expiries of the certificates of the port and of its CAs.
+func (a *Access) ReadExpiries() []certs.Expiry {
 	if a.Secure() {
 		return refresh(a.certs, a.Log).expiries
 	}

@@ -36,11 +36,9 @@ import (
 type Guard struct {
 	AllowLoopback bool // --egress-allow-loopback
 	AllowPrivate  bool // --egress-allow-private
-	// Store lists the addresses of drm's own store, which are always refused. A loopback address stands for all
-	// loopback addresses with that port.
-	Store []netip.AddrPort
-	// StoreNow, if not nil, returns additional current addresses of the store, whose members may be replaced.
-	StoreNow func() []netip.AddrPort
+	// Store, if not nil, returns the current addresses of drm's own store, which are always refused. A loopback address
+	// stands for all loopback addresses with that port.
+	Store func() []netip.AddrPort
 	// Descriptors is the number of open file descriptors at which resources are refused new connections. The remainder
 	// is reserved for the store and the node's own port. Zero means no limit.
 	Descriptors int
@@ -105,12 +103,9 @@ func mustParsePrefixes(texts ...string) []netip.Prefix {
 	return list
 }
 
-// Dialer returns a dialer that enforces the guard. TCP keepalive is disabled, because long-lived connections use the
-// heartbeats of their own protocol.
-func (g *Guard) Dialer() *net.Dialer { return g.DialerWithin(Network{}) }
-
-// DialerWithin returns a dialer that enforces the guard and also the CIDR lists of a spec's network settings.
-func (g *Guard) DialerWithin(n Network) *net.Dialer {
+// Dialer returns a dialer that enforces the guard, and the CIDR lists of a spec's network settings. TCP keepalive is
+// disabled, because long-lived connections use the heartbeats of their own protocol.
+func (g *Guard) Dialer(n Network) *net.Dialer {
 	control := func(network, address string, socket syscall.RawConn) error {
 		if err := g.checkAddress(network, address, &n); err != nil {
 			return err
@@ -191,7 +186,7 @@ func (g *Guard) isStore(addr netip.Addr, port uint16) bool {
 		local := own.IsLoopback() || own.IsUnspecified()
 		return s.Port() == port && (own == addr || local && (addr.IsLoopback() || addr.IsUnspecified()))
 	}
-	return slices.ContainsFunc(g.Store, isMatch) || g.StoreNow != nil && slices.ContainsFunc(g.StoreNow(), isMatch)
+	return g.Store != nil && slices.ContainsFunc(g.Store(), isMatch)
 }
 
 func inAnyPrefix(addr netip.Addr, ranges []netip.Prefix) bool {
@@ -298,7 +293,7 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 		return tcp.DialInMemory(ctx, addr)
 	}
 	if n.Proxy == "" {
-		return limit.Dial(ctx, g.DialerWithin(n), network, addr)
+		return limit.Dial(ctx, g.Dialer(n), network, addr)
 	}
 	u, err := url.Parse(n.Proxy)
 	if err != nil {
@@ -311,7 +306,7 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 	if !tunnel {
 		network = "tcp"
 	}
-	conn, err := limit.Dial(ctx, g.DialerWithin(n), network, httpx.ASCIIAddress(net.JoinHostPort(u.Hostname(), httpx.Port(u))))
+	conn, err := limit.Dial(ctx, g.Dialer(n), network, httpx.ASCIIAddress(net.JoinHostPort(u.Hostname(), httpx.Port(u))))
 	if err != nil {
 		return nil, fmt.Errorf("connect to network.proxy: %w", err)
 	}

@@ -13,7 +13,9 @@ import (
 
 // Each address is refused for the right reason, and the flags allow only their own ranges.
 func TestGuardClassifiesAddresses(t *testing.T) {
-	store := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:2379"), netip.MustParseAddrPort("10.0.0.5:2379")}
+	store := func() []netip.AddrPort {
+		return []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:2379"), netip.MustParseAddrPort("10.0.0.5:2379")}
+	}
 	strict := &Guard{Store: store}
 	loopback := &Guard{Store: store, AllowLoopback: true}
 	private := &Guard{Store: store, AllowPrivate: true}
@@ -98,15 +100,15 @@ func TestGuardAtDial(t *testing.T) {
 	_, port, _ := net.SplitHostPort(listener.Addr().String())
 	var counted []string
 	g := &Guard{Meter: metrics.Meter{Blocked: func(reason string) { counted = append(counted, reason) }}}
-	_, err = g.Dialer().Dial("tcp", net.JoinHostPort("localhost", port))
+	_, err = g.Dialer(Network{}).Dial("tcp", net.JoinHostPort("localhost", port))
 	var blocked *BlockedError
 	if !errors.As(err, &blocked) || !strings.Contains(err.Error(), "--egress-allow-loopback") || len(counted) == 0 {
 		t.Errorf("error %v, counted %v", err, counted)
 	}
-	if _, err := g.Dialer().Dial("udp", "127.0.0.1:53"); err == nil {
+	if _, err := g.Dialer(Network{}).Dial("udp", "127.0.0.1:53"); err == nil {
 		t.Error("UDP is allowed")
 	}
-	conn, err := (&Guard{AllowLoopback: true}).Dialer().Dial("tcp", net.JoinHostPort("localhost", port))
+	conn, err := (&Guard{AllowLoopback: true}).Dialer(Network{}).Dial("tcp", net.JoinHostPort("localhost", port))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -207,7 +209,7 @@ func TestGuardKeepsDescriptors(t *testing.T) {
 	}
 	defer l.Close()
 	for most, refused := range map[int]bool{0: false, 1: true, 1 << 20: false} {
-		c, err := (&Guard{AllowLoopback: true, Descriptors: most}).Dialer().Dial("tcp", l.Addr().String())
+		c, err := (&Guard{AllowLoopback: true, Descriptors: most}).Dialer(Network{}).Dial("tcp", l.Addr().String())
 		if err == nil {
 			c.Close()
 		}

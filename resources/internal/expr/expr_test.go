@@ -65,7 +65,7 @@ func TestHintsNameTheRemedy(t *testing.T) {
 }
 
 func TestMembersAreListedByName(t *testing.T) {
-	data := ParseMembers([]byte(`{"e": 1, "d": 2, "c": 3, "b": 4, "a": 5}`), nil)
+	data := ParseData([]byte(`{"e": 1, "d": 2, "c": 3, "b": 4, "a": 5}`))
 	const want = "[[a b c d e] [5 4 3 2 1] [a 5] true]"
 	if got := describeResult(`[keys(data), values(data), toPairs(data)[0], fromPairs(toPairs(data)).a == 5]`, data); got != want {
 		t.Errorf("got %s; want %s", got, want)

@@ -97,14 +97,9 @@ func (s *Shape[E]) Wants(values E) (bool, error) {
 	return wanted, nil
 }
 
-// Make evaluates the transform, if there is one, and stores the result in data and contentType, encoded as by
-// Original.Write. An error is specific to values.
-func (s *Shape[E]) Make(values E, data *[]byte, contentType *string) error {
-	return s.MakeOf(nil, values, data, contentType)
-}
-
-// MakeOf is like Make, but the objects and lists of from that the transform passes through keep their source bytes.
-func (s *Shape[E]) MakeOf(from *Original, values E, data *[]byte, contentType *string) error {
+// Make evaluates the transform, if there is one, and stores the result in data and contentType. The objects and lists
+// of from that the transform passes through keep their source bytes; from may be nil. An error is specific to values.
+func (s *Shape[E]) Make(from *Original, values E, data *[]byte, contentType *string) error {
 	if s.Transform.Empty() {
 		return nil
 	}

@@ -237,7 +237,7 @@ func TestEveryDigitSurvives(t *testing.T) {
 		}
 		data, content := []byte(message), ""
 		from := &Original{Raw: data, Value: ParseData(data)}
-		if err := s.MakeOf(from, messageEnv{from.Value}, &data, &content); err != nil || string(data) != want {
+		if err := s.Make(from, messageEnv{from.Value}, &data, &content); err != nil || string(data) != want {
 			t.Errorf("%s: %s, %v; want %s", transform, data, err, want)
 		}
 	}
@@ -284,7 +284,7 @@ func TestTransformKeepsText(t *testing.T) {
 			t.Fatal(err)
 		}
 		data, contentType := []byte("as it came"), ""
-		err := s.Make(variables{map[string]any{"id": 42, "name": "<a>", "raw": "a\xff"}}, &data, &contentType)
+		err := s.Make(nil, variables{map[string]any{"id": 42, "name": "<a>", "raw": "a\xff"}}, &data, &contentType)
 		if got := contentType + ": " + string(data); err != nil || got != want {
 			t.Errorf("%s gave %s (%v); want %s", text, got, err, want)
 		}

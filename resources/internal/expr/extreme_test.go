@@ -25,7 +25,7 @@ func TestMaxAndMinCompareByValue(t *testing.T) {
 		{`min(data)`, `[1, "2026-12-01"]`, "min found both numbers and dates"},
 		{`max(map(1..50000, data))`, `"2026-12-01"`, ErrTooManySteps.Error()},
 	} {
-		if got := describeResult(c.source, ParseMembers([]byte(c.data), nil)); !strings.HasPrefix(got, c.want) {
+		if got := describeResult(c.source, ParseData([]byte(c.data))); !strings.HasPrefix(got, c.want) {
 			t.Errorf("%s of %s: got %s; want %s", c.source, c.data, got, c.want)
 		}
 	}

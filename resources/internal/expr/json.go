@@ -16,20 +16,12 @@ import (
 // ParseJSON parses one JSON value. Numbers become int or float64. A number that fits neither, such as an ID above 2^63,
 // stays a json.Number with all its digits.
 func ParseJSON(data []byte) (any, error) {
-	v, err := ParseExact(data)
+	v, err := scan.ParseExact(data)
 	return scan.ToFloats(v), err
 }
 
-// ParseExact parses one JSON value for use in expressions. Integers that fit become int. Every other number stays a
-// json.Number, which keeps its digits when an expression passes it through, and acts as a float64 in arithmetic and
-// comparisons.
-func ParseExact(data []byte) (any, error) { return scan.ParseExact(data) }
-
-// ParseData returns the value that expressions see as data: the result of ParseExact, or a string if data is not JSON.
-func ParseData(data []byte) any { return ParseMembers(data, nil) }
-
-// Canonical encodes a value from ParseExact so that equal values give equal bytes, however they were written. Object
-// members are sorted, and numbers are formatted as float64 unless that would lose digits.
+// Canonical encodes a value from scan.ParseExact so that equal values give equal bytes, however they were written.
+// Object members are sorted, and numbers are formatted as float64 unless that would lose digits.
 func Canonical(v any) ([]byte, error) { return scan.EncodeJSON(scan.ShortenNumbers(v)) }
 
 // Original pairs a JSON document with its parsed value. When an expression passes an object or list of that value

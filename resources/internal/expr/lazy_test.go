@@ -53,7 +53,7 @@ func FuzzLazyValues(f *testing.F) {
 		f.Add(source)
 	}
 	f.Fuzz(func(t *testing.T, source string) {
-		want, wantErr := runOn(source, dataEnv{Data: ParseMembers([]byte(lazyDocument), nil)})
+		want, wantErr := runOn(source, dataEnv{Data: ParseData([]byte(lazyDocument))})
 		got, err := runOn(source, parseLazily(t, lazyDocument))
 		if strings.Contains(source, "now") || errors.Is(cmp.Or(err, wantErr), ErrTooManySteps) {
 			return

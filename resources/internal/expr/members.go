@@ -38,9 +38,9 @@ func ListNeededMembers(field string, sources ...string) []string {
 	return slices.Compact(needed)
 }
 
-// ParseMembers returns the value that expressions see of a message: parsed JSON, or a string if data is not JSON.
-// members is a result of ListNeededMembers, or nil for all.
-func ParseMembers(data []byte, members []string) any {
+// ParseData returns the value that expressions see as data: the result of scan.ParseExact, or a string if data is not
+// JSON. members is a result of ListNeededMembers, or nil for all.
+func ParseData(data []byte, members ...string) any {
 	v, err := scan.ParseMembers(data, members)
 	if err != nil {
 		return string(data)

@@ -35,8 +35,8 @@ func TestNeededMembers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		whole, _ := program.Run(env{ParseMembers(message, nil)})
-		if got, err := program.Run(env{ParseMembers(message, members)}); err != nil || !reflect.DeepEqual(got, whole) {
+		whole, _ := program.Run(env{ParseData(message)})
+		if got, err := program.Run(env{ParseData(message, members...)}); err != nil || !reflect.DeepEqual(got, whole) {
 			t.Errorf("%s: got %v and error %v, want %v", source, got, err, whole)
 		}
 	}

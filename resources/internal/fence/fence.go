@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/times"
 )
 
@@ -39,14 +38,8 @@ func Wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// WithTimeout is like context.WithTimeoutCause, but the Err method of the result also calls ctx.Err, which may check
-// the trust deadline against the clock. An ordinary derived context only sees that its parent was canceled. It is for the
-// kinds of other modules, which can't import drm's internal package limit.
-func WithTimeout(ctx context.Context, d time.Duration, cause error) (context.Context, context.CancelFunc) {
-	return limit.WithTimeout(ctx, d, cause).FixDeadline()
-}
-
-// WithCancel is like context.WithCancel, but the Err method of the result also calls ctx.Err. See WithTimeout.
+// WithCancel is like context.WithCancel, but the Err method of the result also calls ctx.Err, which may check the
+// trust deadline against the clock. An ordinary derived context only sees that its parent was canceled.
 func WithCancel(ctx context.Context) (context.Context, context.CancelFunc) {
 	limited, cancel := context.WithCancel(ctx)
 	return &parentCheckingContext{limited, ctx}, cancel

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 // expiredContext is a context whose Err can be set without closing Done.
@@ -20,7 +22,7 @@ func (c *expiredContext) Err() error { return c.err }
 func TestWithTimeoutReportsTheParentError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		parent, late := &expiredContext{Context: t.Context()}, errors.New("late")
-		ctx, cancel := WithTimeout(parent, time.Minute, late)
+		ctx, cancel := limit.WithTimeout(parent, time.Minute, late).FixDeadline()
 		defer cancel()
 		if err := Cause(ctx); err != nil {
 			t.Error(err)

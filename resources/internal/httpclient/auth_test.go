@@ -223,11 +223,15 @@ func TestTokens(t *testing.T) {
 	if user, password, _ := tokens.requests[0].BasicAuth(); user != "ada" || password != "h%25sh" {
 		t.Errorf("asked as %s with %s", user, password)
 	}
+	_, first, err := p.Authorize(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
 	refuse.Store(true)
 	if a, err := p.postHello(t.Context()); err != nil || !a.Accepted {
 		t.Errorf("a 401 is not retried with a new token: %+v, %v", a, err)
 	}
-	p.Answered(t.Context(), http.Header{"Authorization": {"Bearer t1"}}, http.StatusUnauthorized) // late: t2 stays
+	first.ReportStatus(t.Context(), http.StatusUnauthorized) // late: t2 stays
 	if _, err := p.postHello(t.Context()); err != nil {
 		t.Error(err)
 	}

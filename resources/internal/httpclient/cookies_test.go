@@ -67,11 +67,11 @@ func TestLoginFollowsRedirectsUntilItHasAToken(t *testing.T) {
 		}
 	})
 	const fields = `"body": "p=hush", "token": "cookies contains 'sid=' ? cookies : nil", "header": "Cookie", "prefix": ""`
-	h, err := openLogin(t, s.URL+"/start", fields).Header(t.Context())
+	h, _, err := openLogin(t, s.URL+"/start", fields).Authorize(t.Context())
 	if got, want := h.Get("Cookie")+fmt.Sprint(s.bodies), "visit=1; sid=2[p=hush p=hush ]"; err != nil || got != want {
 		t.Errorf("got the cookies and bodies %s, %v; want %s", got, err, want)
 	}
-	if _, err := openLogin(t, s.URL+"/away", fields).Header(t.Context()); err == nil || len(other.headerValues("")) > 0 {
+	if _, _, err := openLogin(t, s.URL+"/away", fields).Authorize(t.Context()); err == nil || len(other.headerValues("")) > 0 {
 		t.Errorf("got %v, and another origin got %q; want an error and no request", err, other.bodies)
 	}
 }

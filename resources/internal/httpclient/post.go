@@ -301,14 +301,9 @@ func (p *Poster) Ask(ctx context.Context, method, to string, h http.Header) (*An
 	return a, err
 }
 
-// Header returns the target's current headers and credentials, for a request that is sent by other means, such as a
-// WebSocket handshake. It may read files or request a token.
-func (p *Poster) Header(ctx context.Context) (http.Header, error) {
-	header, _, err := p.Authorize(ctx)
-	return header, err
-}
-
-// Authorize is Header for the built-in kinds. It also returns the access token, which may be in no header.
+// Authorize returns the target's current headers and credentials, for a request that is sent by other means, such as a
+// WebSocket handshake. It also returns the access token, which may be in no header. It may read files or request a
+// token.
 func (p *Poster) Authorize(ctx context.Context) (http.Header, tokens.Access, error) {
 	return p.buildHeader(ctx, nil)
 }

@@ -268,7 +268,8 @@ func TestGuardWithProxy(t *testing.T) {
 			{"10.0.0.1", true, false},
 		} {
 			through := startProxy(t, formatResponse(502), formatResponse(502))
-			clients := NewClients(&egress.Guard{AllowLoopback: test.allowLoopback, Store: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:2")}})
+			store := func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:2")} }
+			clients := NewClients(&egress.Guard{AllowLoopback: test.allowLoopback, Store: store})
 			_, err := clients.Open(decodeTarget(t, scheme+test.host, ""), through.network, 0).postHello(t.Context())
 			clients.Close()
 			if asked := through.listRequests(); egress.IsBlocked(err) != test.blocked || (asked == "") != test.blocked {

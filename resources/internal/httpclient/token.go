@@ -6,9 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/specs"
@@ -36,17 +34,6 @@ func (p *Poster) UseTokens(cache *tokens.Cache) *Poster {
 		})
 	}
 	return p
-}
-
-// Answered records the status of a request that was made with header. After a 401 its token is not used again, by this
-// or a later holder. A 403 or a temporary redirect may have other causes, so it drops a token only now and then.
-//
-// Deprecated: Answered misses a token that is in no header. Use Authorize, and ReportStatus of the token that it
-// returns. Post, Fetch and Ask report their statuses themselves.
-func (p *Poster) Answered(ctx context.Context, header http.Header, status int) {
-	a := &p.target.Auth
-	token := tokens.Access{Value: strings.TrimPrefix(header.Get(a.Header()), a.tokenPrefix()), Client: p.tokens}
-	token.ReportStatus(ctx, status)
 }
 
 // obtainToken returns a valid token for the current values of the secrets.

@@ -41,8 +41,8 @@ func openLogin(t *testing.T, url, fields string) *Poster {
 
 // spendToken obtains a token and reports it as rejected.
 func (p *Poster) spendToken(ctx context.Context) error {
-	header, err := p.Header(ctx)
-	p.Answered(ctx, header, http.StatusUnauthorized)
+	_, token, err := p.Authorize(ctx)
+	token.ReportStatus(ctx, http.StatusUnauthorized)
 	return err
 }
 
@@ -78,7 +78,7 @@ func TestLoginsShareChainUntilRefreshSecretChanges(t *testing.T) {
 		t.Setenv("REFRESH", secrets[0])
 		t.Setenv("CLIENT", secrets[1])
 		for _, p := range posters {
-			if _, err := p.Header(t.Context()); err != nil {
+			if _, _, err := p.Authorize(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -155,7 +155,7 @@ func TestUnusualSuccesses(t *testing.T) {
 		`sid="user"`: openLogin(t, redirect.URL, `"token": "cookies", "prefix": ""`),
 		"Bearer a":   open(t, created.URL, withToken(created, ""), egress.Network{}),
 	} {
-		if header, err := p.Header(t.Context()); header.Get("Authorization") != want {
+		if header, _, err := p.Authorize(t.Context()); header.Get("Authorization") != want {
 			t.Errorf("got %v, %v; want %s", header, err, want)
 		}
 	}

@@ -279,7 +279,7 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 	if l.target.requiresTLS() { // with a TLSConfig, the client refuses a server without TLS
 		o.TLSConfig, o.Secure = config, true
 	}
-	d := &dialer{ctx: ctx, plain: l.Guard.Dialer()}
+	d := &dialer{ctx: ctx, plain: l.Guard.Dialer(egress.Network{})}
 	// the dialer resolves names, so that the guard checks the resulting addresses
 	o.SkipHostLookup, o.CustomDialer = true, d
 	conn, err := o.Connect()

@@ -260,20 +260,4 @@ func (b *Budgets) sweepIdleGroups(now time.Time) {
 	b.sweepThreshold = max(64, 2*len(b.groups))
 }
 
-// Rest starts a cooldown of d for host, which all resources on this node should observe. Call it when the host has rate
-// limited one of them: many services ban an address that keeps sending requests.
-//
-// Deprecated: The built-in kinds pause an account or a host themselves. A handler returns drm.RetryAfter.
-func (b *Budgets) Rest(host string, d time.Duration) {
-	b.Cooldowns.Begin(host, limit.AllAccounts, d)
-}
-
-// Resting returns the remaining cooldown of host for requests without credentials, or 0 if there is none.
-//
-// Deprecated: The built-in kinds wait for a cooldown themselves. A handler returns drm.RetryAfter.
-func (b *Budgets) Resting(host string) time.Duration {
-	left, _ := b.Cooldowns.Check(host, "")
-	return left
-}
-
 func (b *Budgets) nodeCount() int { return max(1, b.nodes()) }

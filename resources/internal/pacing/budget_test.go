@@ -232,15 +232,3 @@ func TestMaxConnectionsBlocksNoOtherLimit(t *testing.T) {
 		}
 	})
 }
-
-// Rest and Resting, which old programs use, share the cooldowns of the built-in kinds.
-func TestRestPausesAllAccountsOfAHost(t *testing.T) {
-	b := NewBudgets(func() int { return 1 }, metrics.Meter{})
-	b.Rest("host", time.Hour)
-	if left, _ := b.Cooldowns.Check("host", "account"); left == 0 {
-		t.Error("an account of the host has no cooldown, want one")
-	}
-	if own, other := b.Resting("host"), b.Resting("other"); own == 0 || other != 0 {
-		t.Errorf("the host rests for %v and another for %v, want about an hour and 0", own, other)
-	}
-}

@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/specs/secrets"
 	"github.com/drm-cluster/drm/metrics"
@@ -77,8 +76,6 @@ func TestRefusalPausesItsAccount(t *testing.T) {
 		time.Sleep(time.Hour)
 		s.isFull.Store(true)
 		expectRequests(t, "accounts that are refused again, and then another", 5, s.start(ctx, 2, 3, 4, 5, 0))
-		s.kind.Budgets.Cooldowns.Begin("host", limit.AllAccounts, time.Minute) // as Budgets.Rest does
-		expectRequests(t, "a pause of all accounts", 0, s.start(ctx, 6))
 	})
 }
 

@@ -128,7 +128,7 @@ func (r *ItemRules[E]) appendItem(f *Feed, b *Batch, i Item, value any, original
 // value, which is a part of original. original may be nil. The error names the remedy.
 func (r *ItemRules[E]) ShapeItem(f *Feed, i *Item, value any, original *expr.Original, env E) (wanted bool, err error) {
 	if wanted, err = r.Wants(env); wanted {
-		err = r.MakeOf(original, env, &i.Data, &i.ContentType)
+		err = r.Make(original, env, &i.Data, &i.ContentType)
 	}
 	switch {
 	case err != nil:

@@ -78,7 +78,7 @@ func (x *exchange) logIn(ctx context.Context) error {
 	}
 	timeout := limit.WithTimeout(ctx, time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout))
 	defer timeout.Cancel()
-	if _, err := x.poster.Header(timeout); err != nil {
+	if _, _, err := x.poster.Authorize(timeout); err != nil {
 		return pipeline.ClassifyError(fmt.Errorf("call %s: %w", x.spec.Secrets.RedactURL(x.URL), err))
 	}
 	return nil

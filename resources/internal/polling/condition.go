@@ -93,17 +93,3 @@ func (l *Loop) report(c cluster.Condition) {
 	l.countConnection(c.State)
 	l.claim.Report(c)
 }
-
-// SinkTrouble reports the result of an attempt to write to the sink. A sink error takes precedence over any other
-// condition. SinkTrouble is the callback for sink.Set.Open, and must be called only during a poll.
-//
-// Deprecated: Deliver through a sink.Buffer, which reports the errors of its sink itself.
-func (l *Loop) SinkTrouble(err error) {
-	switch {
-	case err != nil:
-		l.report(cluster.Condition{State: control.StateSinkBlocked, Err: err})
-	case l.sinkBlocked:
-		l.report(l.condition)
-	}
-	l.sinkBlocked = err != nil
-}

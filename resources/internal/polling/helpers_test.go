@@ -15,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/stream"
 )
 
 // server records the headers of the requests that it receives.
@@ -76,9 +77,11 @@ func open(t *testing.T, to, fields string) (*Loop, map[string]int) {
 			results[kind+" "+result]++
 		},
 	}})
-	return set.Loop(t.Context(), decodeSpec(t, to, fields), claim("a"), Last{}), results
+	return set.Loop(t.Context(), decodeSpec(t, to, fields), claim("a"), Last{}, newStream()), results
 }
 
 func claim(id string) cluster.Claim {
 	return cluster.Claim{Key: cluster.Key{Kind: "http_poll", ID: id}, Epoch: 41, Report: func(cluster.Condition) {}}
 }
+
+func newStream() *stream.Stream { return stream.New(new(stream.Defaults()), "") }

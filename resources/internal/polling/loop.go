@@ -36,8 +36,7 @@ type Loop struct {
 	// spent waiting for response headers; not counted as slow, because a long poll is held open
 	serverTime  time.Duration
 	slowPolls   int                // consecutive polls that took longer than the interval
-	condition   cluster.Condition  // the reported condition, apart from sink errors
-	sinkBlocked bool               // the last attempt to write to the sink failed
+	condition   cluster.Condition  // the reported condition
 	hasReported bool               // a condition has been reported since the initial one
 	connector   pipeline.Connector // admits each request, and decides when a stream is reconnected
 	stream      *stream.Stream
@@ -50,13 +49,9 @@ type Outcome struct {
 	Asked time.Duration // see Answer.Asked
 }
 
-// Loop returns the Loop for a run that starts now. It does not connect. spec must have passed Check.
-func (s *Set) Loop(ctx context.Context, spec *Spec, c cluster.Claim, last Last) *Loop {
-	return s.StreamLoop(ctx, spec, c, last, stream.New(new(stream.Defaults()), ""))
-}
-
-// StreamLoop is like Loop, for a built-in kind that configures streams and stores their state.
-func (s *Set) StreamLoop(ctx context.Context, spec *Spec, c cluster.Claim, last Last, events *stream.Stream) *Loop {
+// Loop returns the Loop for a run that starts now. It does not connect. spec must have passed Check. events reads the
+// responses that are streams.
+func (s *Set) Loop(ctx context.Context, spec *Spec, c cluster.Claim, last Last, events *stream.Stream) *Loop {
 	now := time.Now()
 	l := &Loop{
 		set: s, ctx: ctx, claim: c, spec: spec, group: spec.hostGroupName(), schedule: newSchedule(spec, c, now), condition: cluster.Condition{State: control.StateReady},

@@ -27,7 +27,7 @@ func runPolls(t *testing.T, fields string, n int, poll func() error) (began []ti
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	start := time.Now()
-	err := NewSet(Options{Clients: httpclient.NewClients(nil)}).Loop(ctx, decodeSpec(t, "https://api.example.com:443/", fields), claim("a"), Last{}).Run(func(at time.Time) (Outcome, error) {
+	err := NewSet(Options{Clients: httpclient.NewClients(nil)}).Loop(ctx, decodeSpec(t, "https://api.example.com:443/", fields), claim("a"), Last{}, newStream()).Run(func(at time.Time) (Outcome, error) {
 		if err := poll(); err != nil {
 			failed++
 			return Outcome{}, newTrouble("%w", err)
@@ -94,7 +94,7 @@ func TestPollsThatFallBehind(t *testing.T) {
 		var takes atomic.Int64 // the duration of a response
 		var running sync.WaitGroup
 		hold := func(ctx context.Context, c cluster.Claim) {
-			l := set.Loop(ctx, spec, c, Last{})
+			l := set.Loop(ctx, spec, c, Last{}, newStream())
 			running.Go(func() {
 				_ = l.Run(func(time.Time) (Outcome, error) {
 					x := &exchange{Loop: l}
@@ -158,7 +158,7 @@ func TestPausedHostIsNotBlamedOnThePoll(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			budgets := pacing.NewBudgets(func() int { return 1 }, metrics.Meter{})
 			spec := decodeSpec(t, "https://"+host+"/", `, "interval": "2s"`)
-			l := NewSet(Options{Clients: httpclient.NewClients(nil), Budgets: budgets}).Loop(t.Context(), spec, claim("a"), Last{})
+			l := NewSet(Options{Clients: httpclient.NewClients(nil), Budgets: budgets}).Loop(t.Context(), spec, claim("a"), Last{}, newStream())
 			for i := range behindThreshold {
 				for other := range 3 {
 					budgets.Cooldowns.Begin(host, fmt.Sprint(i, "-", other), time.Hour)
@@ -195,7 +195,7 @@ func TestWaitsForTheRate(t *testing.T) {
 		c := claim("a")
 		var last cluster.Condition
 		c.Report = func(c cluster.Condition) { last = c }
-		l := set.Loop(t.Context(), decodeSpec(t, "https://api.example.com:443/", `, "interval": "2s", "host_limit": {"rate": "1/m"}`), c, Last{})
+		l := set.Loop(t.Context(), decodeSpec(t, "https://api.example.com:443/", `, "interval": "2s", "host_limit": {"rate": "1/m"}`), c, Last{}, newStream())
 		x := &exchange{Loop: l}
 		err := x.acquireHost(t.Context())
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/stream"
 )
 
 // Validators are the values of a response that make the next request conditional (RFC 9110, section 8.8). They are sent
@@ -58,28 +59,10 @@ type Question struct {
 	Validators
 	// Events is called with each batch of events, possibly empty, while a streaming response lasts. If Events is nil, a
 	// stream is read as an ordinary body.
-	Events func([]Event) error
+	Events func([]stream.Event) error
 	LastID string // sent as Last-Event-ID
 	// Prepare, if not nil, may change the request once the limits have admitted it, as for a signature with the time.
 	Prepare func(*httpclient.Request) error
-}
-
-// Get is like Ask, with the spec's body and without streaming.
-//
-// Deprecated: Use Ask.
-func (l *Loop) Get(ctx context.Context, url string, v Validators) (*Answer, error) {
-	return l.Ask(ctx, Question{URL: url, Body: []byte(l.spec.Body), Validators: v})
-}
-
-// Address returns the spec's URL with its secrets filled in. The error is a *Trouble.
-//
-// Deprecated: Use the method Address of the Spec.
-func (l *Loop) Address() (string, error) {
-	to, err := l.spec.Address()
-	if err != nil {
-		return "", newTrouble("poll: %w", err)
-	}
-	return to, nil
 }
 
 // Ask makes a request when the limits admit it. Its error is a *Trouble, an error of q.Events, or the cause of ctx.

@@ -47,12 +47,12 @@ func TestValidators(t *testing.T) {
 			fmt.Fprint(w, "new")
 		})
 		p, results := open(t, s.URL, `, "success_status": ["200"]`)
-		first, err := p.Get(t.Context(), s.URL, Validators{})
+		first, err := p.Ask(t.Context(), Question{URL: s.URL})
 		if err != nil || string(first.Body) != "new" || first.Unchanged || first.Validators != test.back {
 			t.Errorf("%s: %+v, %v", name, first, err)
 			continue
 		}
-		second, err := p.Get(t.Context(), s.URL, first.Validators)
+		second, err := p.Ask(t.Context(), Question{URL: s.URL, Validators: first.Validators})
 		if err != nil || second.Unchanged != (test.back != Validators{}) {
 			t.Errorf("%s: %+v, %v", name, second, err)
 		}
@@ -81,7 +81,7 @@ func respondRaw(t *testing.T, w http.ResponseWriter, answer string) {
 func TestUnconditional(t *testing.T) {
 	s := serve(t, func(http.ResponseWriter, *http.Request) {})
 	p, _ := open(t, s.URL, `, "conditional": false`)
-	if _, err := p.Get(t.Context(), s.URL, Validators{ETag: "a", LastModified: "b"}); err != nil {
+	if _, err := p.Ask(t.Context(), Question{URL: s.URL, Validators: Validators{ETag: "a", LastModified: "b"}}); err != nil {
 		t.Fatal(err)
 	}
 	if h := s.lastHeader(); h.Get("If-None-Match")+h.Get("If-Modified-Since") != "" {
@@ -99,7 +99,7 @@ func TestDefaultHeaders(t *testing.T) {
 		`, "method": "POST", "body": "{}", "headers": {"user-agent": "mine", "content-type": "x/y"}`: "mine x/y",
 	} {
 		p, _ := open(t, s.URL, fields)
-		if _, err := p.Get(t.Context(), s.URL, Validators{}); err != nil {
+		if _, err := p.Ask(t.Context(), Question{URL: s.URL}); err != nil {
 			t.Fatal(err)
 		}
 		if got := s.lastHeader().Get("User-Agent") + " " + s.lastHeader().Get("Content-Type"); got != want {
@@ -167,7 +167,7 @@ func TestBodies(t *testing.T) {
 			}
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
-			a, err := p.Get(t.Context(), s.URL+"/path?token=secret", Validators{})
+			a, err := p.Ask(t.Context(), Question{URL: s.URL + "/path?token=secret"})
 			runtime.ReadMemStats(&after)
 			if bytes := after.TotalAlloc - before.TotalAlloc; bytes > 4<<20 {
 				t.Errorf("it took %d bytes", bytes)
@@ -216,7 +216,7 @@ func TestRefused(t *testing.T) {
 			w.WriteHeader(test.status)
 		})
 		p, results := open(t, s.URL, `, "success_status": ["200", "304"]`)
-		_, err := p.Get(t.Context(), s.URL, Validators{})
+		_, err := p.Ask(t.Context(), Question{URL: s.URL})
 		var why *Trouble
 		if !errors.As(err, &why) || why.State != test.state || why.Asked != test.asked || results["http_poll "+test.count] != 1 {
 			t.Errorf("%d %v: %+v, counted %v", test.status, test.header, why, results)
@@ -233,7 +233,7 @@ func TestRefusedWithoutCredentials(t *testing.T) {
 	})
 	p, _ := open(t, s.URL, `, "auth": {"type": "bearer", "token": "good"}`)
 	p.spec.Network.Ports = append(p.spec.Network.Ports, elsewhere.Listener.Addr().(*net.TCPAddr).Port)
-	_, err := p.set.Loop(t.Context(), p.spec, claim("a"), Last{}).Get(t.Context(), s.URL, Validators{})
+	_, err := p.set.Loop(t.Context(), p.spec, claim("a"), Last{}, newStream()).Ask(t.Context(), Question{URL: s.URL})
 	if err == nil || !strings.Contains(err.Error(), elsewhere.URL+"/l: the server responded 401 Unauthorized; the request went to this other origin") || elsewhere.lastHeader().Get("Authorization") != "" {
 		t.Errorf("%v", err)
 	}
@@ -256,11 +256,11 @@ func TestHangingLoginHoldsNoHostSlot(t *testing.T) {
 		})
 		const one = `, "timeout": "1h", "host_limit": {"concurrency": 1}`
 		l, _ := open(t, s.URL, one+fmt.Sprintf(`, "auth": {"type": "login", "url": "%s/token", "token": "data.token"}`, s.URL))
-		go func() { _, _ = l.Get(t.Context(), s.URL+"/refused", Validators{}) }()
+		go func() { _, _ = l.Ask(t.Context(), Question{URL: s.URL + "/refused"}) }()
 		<-hanging
 		ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 		defer cancel()
-		if _, err := l.set.Loop(ctx, decodeSpec(t, s.URL, one), claim("b"), Last{}).Get(ctx, s.URL, Validators{}); err != nil {
+		if _, err := l.set.Loop(ctx, decodeSpec(t, s.URL, one), claim("b"), Last{}, newStream()).Ask(ctx, Question{URL: s.URL}); err != nil {
 			t.Errorf("want a response beside login %d, got %v", answered+1, err)
 		}
 	}
@@ -282,7 +282,7 @@ func TestLoginWaitsForHostLimit(t *testing.T) {
 			cancel()
 		}
 	}
-	if _, err := l.Get(ctx, s.URL, Validators{}); !errors.Is(err, context.Canceled) || logins.Load() > 0 {
+	if _, err := l.Ask(ctx, Question{URL: s.URL}); !errors.Is(err, context.Canceled) || logins.Load() > 0 {
 		t.Errorf("want a wait without a login, got %v after %d logins", err, logins.Load())
 	}
 }
@@ -295,7 +295,7 @@ func TestLoginElsewherePrecedesHostLimit(t *testing.T) {
 	const slow = `, "host_limit": {"rate": "1/h"}` // a new node has no request in reserve
 	api := strings.Replace(s.URL, "127.0.0.1", "localhost", 1)
 	l, _ := open(t, api, slow+fmt.Sprintf(`, "auth": {"type": "login", "url": "%s/token", "token": "data.token"}`, s.URL))
-	if _, err := l.Get(ctx, api, Validators{}); !errors.Is(ctx.Err(), context.Canceled) {
+	if _, err := l.Ask(ctx, Question{URL: api}); !errors.Is(ctx.Err(), context.Canceled) {
 		t.Errorf("want a login before the wait, got %v", err)
 	}
 }

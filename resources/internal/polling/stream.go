@@ -13,9 +13,6 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/stream"
 )
 
-// Event is a server-sent event, or one line of a stream of JSON Lines.
-type Event = stream.Event
-
 // isStreaming reports whether the responses are streams. The Loop then keeps a connection open and doesn't poll.
 func (l *Loop) isStreaming() bool { return l.stream.Framing != "" }
 
@@ -26,7 +23,7 @@ type deliveryError struct{ error }
 func (l *Loop) readStream(q Question, body io.Reader, abort func()) error {
 	l.stream.LastID = q.LastID
 	footprint.Apart(func() { l.connector.ShowConnected() }) // the reading goroutine keeps a small stack
-	err := l.stream.Read(body, l.spec.streamLimits(), abort, func(events []Event) error {
+	err := l.stream.Read(body, l.spec.streamLimits(), abort, func(events []stream.Event) error {
 		var err error
 		footprint.Apart(func() { err = q.Events(events) })
 		if err != nil {

@@ -97,7 +97,7 @@ func (n *nameTemplate) expand(m Message) (string, error) {
 		return n.syntax.expandText(n.tail, m), nil
 	}
 	var name strings.Builder
-	env := nameEnv{expr.ParseMembers(m.Data, n.members)}
+	env := nameEnv{expr.ParseData(m.Data, n.members...)}
 	for _, p := range n.parts {
 		value, err := gapValue, error(nil)
 		if !isGap(m) {
