@@ -133,7 +133,7 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 		c.Held = f.extendForGrace(c.Held)
 	}
 	f.deliveryCtx = c.Held
-	f.buffer.OpenFeed(k.Sinks, config.Sink, config.Buffer, c, (*owner)(f))
+	f.buffer.Open(k.Sinks, config.Sink, config.Buffer, c, (*owner)(f))
 	f.buffer.Sink.UseTokens(f.Tokens)
 	f.Tokens.AssignLoginsToSink()
 	f.warnOfSinkName(c.Spec)

@@ -106,9 +106,6 @@ func (o *owner) DeadLettered(reason error) {
 	(*Feed)(o).Warn(fmt.Errorf("messages went to sink.dead_letter.topic: %w", reason))
 }
 
-// Refused implements sink.Owner. Abandoned has logged the messages.
-func (o *owner) Refused(*sink.RefusedError) {}
-
 // Report implements sink.Owner. It logs a blocked sink at most once per troubleDuration.
 func (o *owner) Report(c cluster.Condition) {
 	o.sinkFails.Store(c.State == control.StateSinkBlocked && !errors.Is(c.Err, limit.ErrSlow))

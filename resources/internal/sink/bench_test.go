@@ -48,7 +48,7 @@ func BenchmarkHTTP(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for n := 0; n < b.N; n += len(messages) {
-		if err := s.Send(b.Context(), messages); err != nil {
+		if err := deliver(b.Context(), s, messages); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -31,39 +31,33 @@ const (
 	FullDisconnect = "disconnect"  // drop the new message; the caller disconnects and reconnects later
 )
 
-// Owner is the interface through which a Buffer calls back into its resource. No method may call Push, and a method
-// that is called with the Buffer locked must not block.
+// Owner is the resource of a Buffer, which accounts for every message. Package pipeline implements it. No method may
+// call Push, and a method that is called with the Buffer locked must not block.
 type Owner[T any] interface {
 	Size(*T) int                       // returns the bytes that a queued item occupies
 	Origin() Message                   // returns the Source, Epoch and Node common to all messages
 	Fill(*Message, *T) bool            // completes the message from the item; false skips the item
 	Missed(Gap) bool                   // is notified of a gap; false hides the gap from the sink
 	Dropped(reason string, number int) // must not block: the Buffer may be locked
-	Refused(*RefusedError)             // logs messages that the sink refused; calls are rate limited
 	Report(cluster.Condition)          // must only publish the resource's condition: the Buffer is locked
 	Sent(seq uint64)                   // is notified that all messages up to seq are delivered or abandoned
-}
 
-// feedOwner is all that a Buffer needs from its resource, which accounts for every message. The pipeline of the
-// built-in kinds implements it.
-type feedOwner[T any] interface {
-	Owner[T]
 	// Since returns the earliest time at which the source may have sent an item, or the zero time if that is unknown.
 	Since(item *T, arrivedAt time.Time) time.Time
 	// Lost receives the sequence numbers of messages that the buffer dropped or the sink abandoned. It is called before
 	// Sent covers those numbers.
 	Lost(first, last uint64)
-	// Abandoned is called for all messages that the sink abandons, unlike Owner.Refused.
+	// Abandoned is called for the messages that the sink abandons.
 	Abandoned(*RefusedError)
 	// DeadLettered is called with the reason when messages have become dead letters.
 	DeadLettered(error)
-	// MayBlock reports whether Owner.Sent may block. If not, Origin, Fill and Sent may be called with the Buffer locked,
-	// and Fill more than once for an item, which it must not skip.
+	// MayBlock reports whether Sent may block. If not, Origin, Fill and Sent may be called with the Buffer locked, and
+	// Fill more than once for an item, which it must not skip.
 	MayBlock() bool
-	// MeasureMemory returns the bytes on the heap that a queued item keeps alive, which may be many times Owner.Size.
+	// MeasureMemory returns the bytes on the heap that a queued item keeps alive, which may be many times its Size.
 	// Like the following methods, it is called with the Buffer locked.
 	MeasureMemory(*T) int
-	// DroppedOverBudget takes the place of Owner.Dropped for a message that the spec's limits would have admitted.
+	// DroppedOverBudget takes the place of Dropped for a message that the spec's limits would have admitted.
 	DroppedOverBudget(cause error)
 	// DescribeBacklog returns the facts by which an optional move is judged.
 	DescribeBacklog() stall.Backlog
@@ -85,14 +79,10 @@ type feedOwner[T any] interface {
 type Buffer[T any] struct {
 	Sink  Sink        // the destination; valid until Close
 	spec  *BufferSpec // nil: there is no limit, and only Flush starts a delivery
-	owner feedOwner[T]
+	owner Owner[T]
 	held  context.Context // ends with the claim; nothing may be sent afterwards
 
-	// Used only by the delivery goroutine or, for a lone message, under mu.
-	seq             uint64     // last sequence number
-	refusalLoggedAt *time.Time // last call of Owner.Refused, or nil
-
-	exprDrops dropStreak // see Judge
+	seq uint64 // the last sequence number; used only by the delivery goroutine or, for a lone message, under mu
 
 	mu            sync.Mutex
 	queue         []element[T]
@@ -129,17 +119,12 @@ var ErrFull = errors.New("the sink is too slow: the buffer is full (buffer.on_fu
 
 var errClosed = errors.New("the run has ended")
 
-// OpenFeed is Open for the built-in kinds. The Buffer also judges the optional moves of their runs (move.go).
-func (b *Buffer[T]) OpenFeed(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, owner feedOwner[T]) {
-	b.open(set, to, spec, c, owner)
-	if guard := stall.FindGuard(b.held); guard != nil {
-		guard.SetJudge(b.judgeMove)
-	}
-}
-
-func (b *Buffer[T]) open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, owner feedOwner[T]) {
+// Open opens the sink described by to. It must be called before any other method. An error inherited from the previous
+// run stays in the condition until the first send attempt. The Buffer also judges the run's optional moves (move.go).
+//
+// spec is nil for a resource whose source can wait. Its Push never blocks, and it calls Flush after each batch.
+func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, owner Owner[T]) {
 	b.spec, b.owner, b.held = spec, owner, c.Held
-	b.exprDrops.since = &streakOrigin
 	if c.Past != nil && c.Past.Attempts > 0 {
 		b.connCondition.Err, b.connCondition.Attempts = c.Past.Err, c.Past.Attempts
 	}
@@ -147,6 +132,9 @@ func (b *Buffer[T]) open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, o
 		to = Spec{&sampleSpec{targetSpec: to.resolved(), run: run}}
 	}
 	b.Sink = set.Open(to, b.recordAttempt)
+	if guard := stall.FindGuard(b.held); guard != nil {
+		guard.SetJudge(b.judgeMove)
+	}
 }
 
 // Note queues a gap. A gap always fits, because adjacent gaps are merged.

@@ -26,6 +26,7 @@ import (
 
 // gatedStdout is a standard output that blocks until it is opened. It is also the Owner of the Buffer that feeds it.
 type gatedStdout struct {
+	idleOwner[string]
 	begun, open chan struct{}
 	first       sync.Once
 
@@ -72,7 +73,8 @@ func (v *gatedStdout) Origin() Message              { return Message{Source: "dr
 func (v *gatedStdout) Missed(Gap) bool              { return true }
 func (v *gatedStdout) Dropped(reason string, n int) { v.dropped[reason] += n }
 func (v *gatedStdout) Sent(seq uint64)              { v.sent.Store(seq) }
-func (v *gatedStdout) Refused(*RefusedError)        {}
+func (v *gatedStdout) MeasureMemory(s *string) int  { return len(*s) }
+func (v *gatedStdout) DroppedOverBudget(error)      { v.Dropped(metrics.DropBufferFull, 1) }
 
 func (v *gatedStdout) Fill(m *Message, s *string) bool {
 	m.Type, m.Data = "drm.test.message", []byte(*s)
@@ -252,67 +254,6 @@ func TestStopWaitsForTheTurnOfItsDelivery(t *testing.T) {
 	}
 }
 
-// A delayed gap is delivered when its delay expires, a message follows, or the run ends.
-func TestAGapThatMayWait(t *testing.T) {
-	for name, test := range map[string]struct {
-		then func(*gatedStdout)
-		want []string
-	}{
-		"its time":  {func(*gatedStdout) { time.Sleep(time.Second) }, []string{"1 gap away"}},
-		"a message": {func(v *gatedStdout) { _ = v.buffer.Push(context.Background(), "x") }, []string{"1 gap away", "2 message x"}},
-		"the end":   {func(v *gatedStdout) { v.buffer.Close(nil) }, []string{"1 gap away"}},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			v := newGatedStdout(t, `{"type": "stdout"}`, BufferSpec{MaxMessages: 10, MaxBytes: 100})
-			close(v.open)
-			v.buffer.NoteWithin(Gap{To: time.Now(), Reason: "away"}, time.Second)
-			synctest.Wait()
-			if v.sent.Load() > 0 {
-				t.Error("the gap has not waited")
-			}
-			test.then(v)
-			synctest.Wait()
-			if !slices.Equal(v.lines, test.want) {
-				t.Errorf("after %s the sink has %q, want %q", name, v.lines, test.want)
-			}
-		})
-	}
-}
-
-// The status reports expressions that fail on every message, either from the first message on or for a minute, until
-// one succeeds. Occasional failures are not reported.
-func TestFailingExpressionsAreReported(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		v := newGatedStdout(t, `{"type": "stdout"}`, BufferSpec{})
-		defer v.buffer.Close(nil)
-		fails := errors.New("cannot fetch price")
-		for i, step := range []struct {
-			after    time.Duration
-			err      error
-			reported bool
-		}{
-			{0, fails, true},
-			{0, fails, true},
-			{0, nil, false},
-			{time.Hour, fails, false},
-			{59 * time.Second, fails, false},
-			{0, nil, false},
-			{59 * time.Second, fails, false},
-			{time.Minute, fails, true},
-			{time.Hour, nil, false},
-		} {
-			time.Sleep(step.after)
-			v.buffer.Judge(step.err)
-			if last := v.trouble[len(v.trouble)-1]; errors.Is(last, fails) != step.reported {
-				t.Errorf("after message %d the status is %v", i, last)
-			}
-		}
-		if len(v.trouble) != 5 || v.dropped[metrics.DropExpression] != 6 {
-			t.Errorf("reported %q, and dropped %v", v.trouble, v.dropped)
-		}
-	})
-}
-
 // When a run ends, messages that linger or wait for room are flushed immediately, so the run is complete up to its end.
 func TestQueueIsFlushedAtTheEnd(t *testing.T) {
 	for _, room := range []int{2, 10} {
@@ -406,16 +347,6 @@ func TestWaitingMessagesAreReported(t *testing.T) {
 		close(v.open)
 		expectState(control.StateConnected)
 	})
-}
-
-// Pass, which old programs use, delivers a gap and items without the queue.
-func TestPass(t *testing.T) {
-	v := newGatedStdout(t, `{"type": "stdout"}`, BufferSpec{})
-	close(v.open)
-	err := v.buffer.Pass(t.Context(), &Gap{Reason: "away"}, []string{"a", "unwanted", "b"})
-	if want := []string{"1 gap away", "2 message a", "3 message b"}; err != nil || !slices.Equal(v.lines, want) {
-		t.Errorf("the sink got %q (%v), want %q", v.lines, err, want)
-	}
 }
 
 // Messages that wait on a node without CPU time are blamed on the sink only if they still wait afterwards.

@@ -22,8 +22,8 @@ func (b *Buffer[T]) MaxWait() time.Duration {
 	return lagLimit + time.Duration(b.Sink.spec.Batch.Linger)
 }
 
-// Show sets the condition of the connection. Errors of the sink or of expressions are reported only while the source
-// works: the state is connected or that of a successful poll, or the source waits in [Buffer.Flush].
+// Show sets the condition of the connection. Errors of the sink are reported only while the source works: the state is
+// connected or that of a successful poll, or the source waits in [Buffer.Flush].
 func (b *Buffer[T]) Show(c cluster.Condition) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -99,13 +99,12 @@ func (b *Buffer[T]) waitsForCPU() bool {
 	return (errors.Is(err, errLagging) || errors.Is(err, ErrFull)) && limit.FindCPU(b.held).IsShort()
 }
 
-// reportCondition combines the connection's condition with errors of the sink, the buffer and the expressions, and
-// passes the result to the owner. The caller holds b.mu.
+// reportCondition combines the connection's condition with errors of the sink and the buffer, and passes the result to
+// the owner. The caller holds b.mu.
 func (b *Buffer[T]) reportCondition() {
 	c, sinkErr := b.connCondition, b.describeOutage(b.findSinkError())
 	// A source that waits in Flush works, although it may report that only afterwards.
 	if b.flushed != nil || slices.Contains([]string{control.StateConnected, "ready", "partial", "behind"}, c.State) {
-		c.Err = cmp.Or(c.Err, b.exprDrops.reportedErr)
 		if sinkErr != nil {
 			c.State, c.Err = control.StateSinkBlocked, sinkErr
 		}

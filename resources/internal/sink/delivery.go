@@ -146,7 +146,7 @@ func (b *Buffer[T]) replaceNameless(m *Message, e *element[T], name *nameTemplat
 	}
 	b.owner.Lost(e.seq, e.seq)
 	b.Sink.countAbandoned(*m, 1)
-	b.reportAbandoned(&RefusedError{Messages: 1, Err: err})
+	b.owner.Abandoned(&RefusedError{Messages: 1, Err: err})
 	g := Gap{From: b.findStart(e).UTC(), To: e.at.UTC(), Reason: err.Error()}
 	*m = b.owner.Origin()
 	b.Sink.fillGapMessage(m, g, e.seq)
@@ -166,19 +166,6 @@ func (b *Buffer[T]) fillMessage(m *Message, e *element[T]) bool {
 		m.ID = string(strconv.AppendUint(append(epoch, '-'), m.Seq, 10))
 	}
 	return true
-}
-
-// refusalLogInterval is the minimum time between two log messages of a resource about refused messages.
-const refusalLogInterval = 10 * time.Minute
-
-// reportAbandoned tells the owner that the sink has abandoned messages. Owner.Refused is called at most once per
-// refusalLogInterval.
-func (b *Buffer[T]) reportAbandoned(refused *RefusedError) {
-	b.owner.Abandoned(refused)
-	if b.refusalLoggedAt == nil || time.Since(*b.refusalLoggedAt) >= refusalLogInterval {
-		b.refusalLoggedAt = new(time.Now())
-		b.owner.Refused(refused)
-	}
 }
 
 // sendMessages passes one batch of messages to the sink, and returns those that it has not taken. giveUpFrom is the time

@@ -70,7 +70,7 @@ func TestEvents(t *testing.T) {
 	messages, others := sampleMessages(12), sampleMessages(1)
 	others[0].Source = "drm/websocket/other"
 	for _, batch := range [][]Message{messages, messages[3:], others} {
-		if err := s.Send(t.Context(), batch); err != nil {
+		if err := deliver(t.Context(), s, batch); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -102,7 +102,7 @@ func TestEventSentAgainByTheNextHolder(t *testing.T) {
 	other, otherAgain := first, again
 	other.Data, otherAgain.Data = []byte(`{"n": 2}`), []byte(`{"n": 2}`)
 	for _, m := range []Message{first, again, other, otherAgain} {
-		if err := s.Send(t.Context(), []Message{m}); err != nil {
+		if err := deliver(t.Context(), s, []Message{m}); err != nil {
 			t.Errorf("epoch %d, %s: %v", m.Epoch, m.Data, err)
 		}
 	}
@@ -119,8 +119,8 @@ func TestTooLargeForAnEvent(t *testing.T) {
 	messages := sampleMessages(3)
 	messages[1].Data = []byte(strings.Repeat("x", eventlog.MaxBytes))
 	var refused *RefusedError
-	if err := s.Send(t.Context(), messages); !errors.As(err, &refused) || refused.Messages != 1 || !errors.Is(err, events.ErrTooLarge) {
-		t.Fatalf("Send returned %v", err)
+	if err := deliver(t.Context(), s, messages); !errors.As(err, &refused) || refused.Messages != 1 || !errors.Is(err, events.ErrTooLarge) {
+		t.Fatalf("deliver returned %v", err)
 	}
 	if found := log.all("big", 2); string(found[1].Data) != "m2" {
 		t.Errorf("found %s", found[1].Data)
@@ -135,8 +135,8 @@ func TestTooDeepForAnEvent(t *testing.T) {
 	defer s.Close()
 	messages := sampleMessages(1)
 	messages[0].Data, messages[0].ContentType = []byte(strings.Repeat("[", 300)+strings.Repeat("]", 300)), ""
-	if err := s.Send(t.Context(), messages); err != nil {
-		t.Fatalf("Send returned %v, want a dead letter", err)
+	if err := deliver(t.Context(), s, messages); err != nil {
+		t.Fatalf("deliver returned %v, want a dead letter", err)
 	}
 	if found := log.all("lost", 1)[0]; string(found.Data) != string(messages[0].Data) || !strings.Contains(found.Extensions["drmerror"], "300 levels") {
 		t.Errorf("found %.20s… with the reason %q, want the message and its depth", found.Data, found.Extensions["drmerror"])
@@ -150,7 +150,7 @@ func TestTopicOfAnyResource(t *testing.T) {
 	defer s.Close()
 	messages := sampleMessages(1)
 	messages[0].Source = "drm/websocket/~BTC:USD@x+y=z"
-	if err := s.Send(t.Context(), messages); err != nil {
+	if err := deliver(t.Context(), s, messages); err != nil {
 		t.Fatal(err)
 	}
 	if found := log.all("feed._BTC_USD_x_y_z", 1); found[0].Source != messages[0].Source {
@@ -166,7 +166,7 @@ func TestEventsAreAdmittedByBackpressure(t *testing.T) {
 			got = eventlog.IsAdmitted(ctx)
 			return make([]events.Receipt, len(all))
 		}}).Open(readSpec(t, `{"type": "event", "topic": "all"}`), ignore)
-		if err := s.Send(t.Context(), sampleMessages(1)); err != nil || got != want {
+		if err := deliver(t.Context(), s, sampleMessages(1)); err != nil || got != want {
 			t.Errorf("want admitted %t, got %t, %v", want, got, err)
 		}
 		s.Close()

@@ -31,7 +31,7 @@ func openFile(t *testing.T, set *Set, fields string) Sink {
 
 func send(t *testing.T, s Sink, messages []Message) {
 	t.Helper()
-	if err := s.Send(t.Context(), messages); err != nil {
+	if err := deliver(t.Context(), s, messages); err != nil {
 		t.Error(err)
 	}
 }

@@ -11,7 +11,7 @@ func TestRawGapIsMarked(t *testing.T) {
 	Sink{}.fillGapMessage(&messages[1], Gap{To: time.Unix(1, 0).UTC(), Reason: "away"}, 2)
 	const want = `{"type":"drm.websocket.gap","source":"drm/websocket/feed","to":"1970-01-01T00:00:01Z","reason":"away"}`
 	rec := receive(t, ok)
-	if err := openHTTP(t, rec.URL, `, "format": "raw"`, ignore).Send(t.Context(), messages); err != nil {
+	if err := deliver(t.Context(), openHTTP(t, rec.URL, `, "format": "raw"`, ignore), messages); err != nil {
 		t.Fatal(err)
 	}
 	if data, gap := rec.requests[0].Header.Get(gapHeader), rec.requests[1].Header.Get(gapHeader); data != "" || gap != "true" || rec.bodies[1] != want {

@@ -65,7 +65,7 @@ func TestHTTPSingle(t *testing.T) {
 	t.Setenv("SINK_KEY", "k1")
 	rec := receive(t, ok)
 	s := openHTTP(t, rec.URL+"/in?x=1", `, "headers": {"Authorization": {"from_env": "SINK_KEY"}}`, ignore)
-	if err := s.Send(t.Context(), sampleMessages(3)); err != nil {
+	if err := deliver(t.Context(), s, sampleMessages(3)); err != nil {
 		t.Fatal(err)
 	}
 	for i, body := range rec.bodies {
@@ -87,7 +87,7 @@ func TestHTTPSingle(t *testing.T) {
 // A batch is a JSON array.
 func TestHTTPBatch(t *testing.T) {
 	rec := receive(t, ok)
-	if err := openHTTP(t, rec.URL, `, "batch": {"max": 2}`, ignore).Send(t.Context(), sampleMessages(5)); err != nil {
+	if err := deliver(t.Context(), openHTTP(t, rec.URL, `, "batch": {"max": 2}`, ignore), sampleMessages(5)); err != nil {
 		t.Fatal(err)
 	}
 	var sizes []int
@@ -123,7 +123,7 @@ func TestHTTPRetries(t *testing.T) {
 	})
 	var reported []error
 	s := openHTTP(t, rec.URL+"/in?key=hush", "", func(err error) { reported = append(reported, err) })
-	if err := s.Send(t.Context(), sampleMessages(1)); err != nil {
+	if err := deliver(t.Context(), s, sampleMessages(1)); err != nil {
 		t.Fatal(err)
 	}
 	if rec.count() != 6 {
@@ -159,7 +159,7 @@ func TestHTTPRetryAfter(t *testing.T) {
 			t.Errorf("came again after %s", waited)
 		}
 	})
-	if err := openHTTP(t, rec.URL, "", ignore).Send(t.Context(), sampleMessages(1)); err != nil {
+	if err := deliver(t.Context(), openHTTP(t, rec.URL, "", ignore), sampleMessages(1)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -175,22 +175,22 @@ func TestHTTPSuccess(t *testing.T) {
 	})
 	var trouble error
 	s := openHTTP(t, rec.URL, `, "success": "data.ok", "method": "PUT", "headers": {"content-type": "text/x-own"}`, func(err error) { trouble = cmp.Or(trouble, err) })
-	if err := s.Send(t.Context(), sampleMessages(1)); err != nil || rec.count() != 2 || !strings.Contains(fmt.Sprint(trouble), "success is false") {
+	if err := deliver(t.Context(), s, sampleMessages(1)); err != nil || rec.count() != 2 || !strings.Contains(fmt.Sprint(trouble), "success is false") {
 		t.Errorf("%v after %d requests; the trouble was %v", err, rec.count(), trouble)
 	}
 }
 
-// A message that the receiver refuses permanently is dropped, and later messages are delivered.
+// A message that the receiver rejects again, after it has accepted a later one, is dropped.
 func TestHTTPRefused(t *testing.T) {
 	rec := receive(t, func(n int, w http.ResponseWriter, _ *http.Request) {
-		if n == 2 {
+		if n == 2 || n == 4 {
 			w.WriteHeader(http.StatusUnprocessableEntity)
 		}
 	})
-	err := openHTTP(t, rec.URL, "", ignore).Send(t.Context(), sampleMessages(3))
+	err := deliver(t.Context(), openHTTP(t, rec.URL, "", ignore), sampleMessages(3))
 	var refused *RefusedError
-	if !errors.As(err, &refused) || refused.Messages != 1 || rec.count() != 3 {
-		t.Errorf("error %v after %d requests", err, rec.count())
+	if !errors.As(err, &refused) || refused.Messages != 1 || len(rec.bodies) != 4 || rec.bodies[3] != rec.bodies[1] {
+		t.Errorf("got %v after %q, want the second message abandoned after two attempts", err, rec.bodies)
 	}
 }
 
@@ -212,7 +212,7 @@ func TestHTTPErrorsExplain(t *testing.T) {
 			}
 		})
 		var last error
-		if err := openHTTP(t, rec.URL, "", func(err error) { last = cmp.Or(err, last) }).Send(t.Context(), sampleMessages(1)); err != nil {
+		if err := deliver(t.Context(), openHTTP(t, rec.URL, "", func(err error) { last = cmp.Or(err, last) }), sampleMessages(1)); err != nil {
 			t.Fatal(err)
 		}
 		if !strings.HasSuffix(fmt.Sprint(last), test.want) {
@@ -221,7 +221,7 @@ func TestHTTPErrorsExplain(t *testing.T) {
 	}
 }
 
-// An unresponsive receiver costs one timeout per attempt. Send blocks meanwhile, and returns when its context ends.
+// An unresponsive receiver costs one timeout per attempt. The delivery ends with its context.
 func TestHTTPTimeoutAndEnd(t *testing.T) {
 	release := make(chan struct{})
 	rec := receive(t, func(_ int, _ http.ResponseWriter, r *http.Request) {
@@ -240,15 +240,15 @@ func TestHTTPTimeoutAndEnd(t *testing.T) {
 			cancel(cause)
 		}
 	})
-	if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, cause) {
-		t.Errorf("Send returned %v", err)
+	if err := deliver(ctx, s, sampleMessages(1)); !errors.Is(err, cause) {
+		t.Errorf("deliver returned %v", err)
 	}
 	if !strings.Contains(fmt.Sprint(reported[0]), "no response within 100ms") {
 		t.Errorf("told %v", reported[0])
 	}
 	before := rec.count()
-	if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, cause) || rec.count() != before {
-		t.Errorf("after the end Send returned %v and made %d requests", err, rec.count()-before)
+	if err := deliver(ctx, s, sampleMessages(1)); !errors.Is(err, cause) || rec.count() != before {
+		t.Errorf("after the end deliver returned %v and made %d requests", err, rec.count()-before)
 	}
 }
 
@@ -260,7 +260,7 @@ func TestHTTPEndlessAnswer(t *testing.T) {
 			_, err = w.Write(make([]byte, 32<<10))
 		}
 	})
-	if err := openHTTP(t, rec.URL, "", ignore).Send(t.Context(), sampleMessages(1)); err != nil {
+	if err := deliver(t.Context(), openHTTP(t, rec.URL, "", ignore), sampleMessages(1)); err != nil {
 		t.Error(err)
 	}
 }
@@ -275,7 +275,7 @@ func TestHTTPGuard(t *testing.T) {
 		reported = err
 		cancel()
 	})
-	if err := s.Send(ctx, sampleMessages(1)); err == nil || !egress.IsBlocked(reported) || rec.count() != 0 {
+	if err := deliver(ctx, s, sampleMessages(1)); err == nil || !egress.IsBlocked(reported) || rec.count() != 0 {
 		t.Errorf("error %v, reported %v", err, reported)
 	}
 }
@@ -292,10 +292,10 @@ func TestHTTPS(t *testing.T) {
 		}
 		cancel()
 	})
-	if err := untrusted.Send(ctx, sampleMessages(1)); err == nil {
+	if err := deliver(ctx, untrusted, sampleMessages(1)); err == nil {
 		t.Error("an unknown CA was trusted")
 	}
-	if err := openHTTP(t, server.URL, `, "tls": {"ca_file": "`+writeCA(t, server)+`"}`, ignore).Send(t.Context(), sampleMessages(1)); err != nil {
+	if err := deliver(t.Context(), openHTTP(t, server.URL, `, "tls": {"ca_file": "`+writeCA(t, server)+`"}`, ignore), sampleMessages(1)); err != nil {
 		t.Error(err)
 	}
 }
@@ -312,7 +312,7 @@ func TestHTTPRequestsHaveDistinctIDs(t *testing.T) {
 	messages[0].ID, messages[2].ID, messages[2].Source = "a\nb", "a\nb", "drm/websocket/other"
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	if err := openHTTP(t, rec.URL, `, "batch": {"max": 2}`, ignore).Send(ctx, messages); err != nil {
+	if err := deliver(ctx, openHTTP(t, rec.URL, `, "batch": {"max": 2}`, ignore), messages); err != nil {
 		t.Fatal(err)
 	}
 	ids := map[string]bool{}
@@ -334,7 +334,7 @@ func TestHTTPThroughAProxy(t *testing.T) {
 		reported = err
 		stop()
 	})
-	if err := s.Send(ctx, sampleMessages(1)); err == nil || reported == nil || !strings.Contains(reported.Error(), "network.proxy: status 407") {
+	if err := deliver(ctx, s, sampleMessages(1)); err == nil || reported == nil || !strings.Contains(reported.Error(), "network.proxy: status 407") {
 		t.Errorf("%v, %v", err, reported)
 	}
 	if r := through.requests[0]; r.Method != http.MethodPost || r.RequestURI != "http://feed.invalid/x" {
@@ -348,20 +348,20 @@ func TestHTTPBatchOfData(t *testing.T) {
 	messages[5].Type = "drm.websocket.gap"
 	values := []string{`{"a":1.50}`, `{"data":"two\nlines"}`, `{"data_base64":"Iv8i"}`, `{"data":""}`, `[1]`, string(encodeRaw(messages[5]))}
 	for format, want := range map[string][]string{
-		"jsonl":      {"application/x-ndjson", strings.Join(values, "\n") + "\n", "1\n2\n", "1\n", "2\n"},
-		"json_array": {"application/json", "[" + strings.Join(values, ",") + "]", "[1,2]", "[1]", "[2]"},
+		"jsonl":      {"application/x-ndjson", strings.Join(values, "\n") + "\n", "1\n2\n", "1\n", "2\n", "1\n"},
+		"json_array": {"application/json", "[" + strings.Join(values, ",") + "]", "[1,2]", "[1]", "[2]", "[1]"},
 	} {
 		rec := receive(t, func(n int, w http.ResponseWriter, _ *http.Request) {
-			if n == 2 || n == 3 {
+			if n == 2 || n == 3 || n == 5 {
 				w.WriteHeader(http.StatusBadRequest)
 			}
 		})
 		s := openHTTP(t, rec.URL, `, "format": "`+format+`"`, ignore)
-		if err := s.Send(t.Context(), messages); err != nil {
+		if err := deliver(t.Context(), s, messages); err != nil {
 			t.Fatal(err)
 		}
-		if refused, ok := errors.AsType[*RefusedError](s.Send(t.Context(), makeMessages("1", "2"))); !ok || refused.Messages != 1 {
-			t.Errorf("%s: Send returned %v, want one refused message", format, refused)
+		if refused, ok := errors.AsType[*RefusedError](deliver(t.Context(), s, makeMessages("1", "2"))); !ok || refused.Messages != 1 {
+			t.Errorf("%s: deliver returned %v, want one refused message", format, refused)
 		}
 		if got := append([]string{rec.requests[0].Header.Get("Content-Type")}, rec.bodies...); !slices.Equal(got, want) {
 			t.Errorf("%s: the receiver got %q, want %q", format, got, want)

@@ -10,14 +10,13 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/clocked"
 	"github.com/drm-cluster/drm/metrics"
 )
 
-// slowFeed is a feedOwner whose Buffer sends lone messages. Of gatedStdout it uses only the Owner.
+// slowFeed is an Owner whose Buffer sends lone messages. Of gatedStdout it uses only the Owner.
 type slowFeed struct {
 	gatedStdout
 	held    *clocked.Context
@@ -31,20 +30,15 @@ func openSlowFeed(t *testing.T, set *Set, to string) *slowFeed {
 	f := &slowFeed{held: &clocked.Context{Context: t.Context()}, settled: make(chan uint64, 100)}
 	f.dropped = map[string]int{}
 	limits := &BufferSpec{MaxMessages: minGroupedMessages, MaxBytes: minGroupedBytes, OnFull: FullDropNewest}
-	f.buffer.OpenFeed(set, readSpec(t, to), limits, cluster.Claim{Held: f.held}, f)
+	f.buffer.Open(set, readSpec(t, to), limits, cluster.Claim{Held: f.held}, f)
 	f.buffer.Show(cluster.Condition{State: control.StateConnected})
 	return f
 }
 
 func (f *slowFeed) Sent(seq uint64)                    { f.sent.Store(seq); f.settled <- seq }
 func (f *slowFeed) MayBlock() bool                     { return cap(f.settled) == 0 }
-func (f *slowFeed) MeasureMemory(s *string) int        { return len(*s) }
 func (f *slowFeed) DroppedOverBudget(error)            {}
-func (f *slowFeed) DescribeBacklog() stall.Backlog     { return stall.Backlog{} }
 func (f *slowFeed) Since(*string, time.Time) time.Time { return time.Unix(1, 0) }
-func (f *slowFeed) Lost(_, _ uint64)                   {}
-func (f *slowFeed) Abandoned(*RefusedError)            {}
-func (f *slowFeed) DeadLettered(error)                 {}
 
 func (f *slowFeed) push(messages ...string) {
 	for _, m := range messages {

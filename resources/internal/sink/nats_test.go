@@ -46,8 +46,8 @@ func TestTooLargeForNATS(t *testing.T) {
 		messages := sampleMessages(3)
 		messages[1].Data = make([]byte, size)
 		var refused *RefusedError
-		if err := s.Send(ctx, messages); !errors.As(err, &refused) || refused.Messages != 1 || !strings.Contains(err.Error(), "7-2: the message exceeds") {
-			t.Errorf("%s: Send returned %v", fields, err)
+		if err := deliver(ctx, s, messages); !errors.As(err, &refused) || refused.Messages != 1 || !strings.Contains(err.Error(), "7-2: the message exceeds") {
+			t.Errorf("%s: deliver returned %v", fields, err)
 		}
 		s.Close()
 		cancel(nil)
@@ -76,8 +76,8 @@ func TestNATSForbidsToPublish(t *testing.T) {
 					cancel()
 				}
 			})
-			if err := s.Send(ctx, messages); !errors.Is(err, context.Canceled) {
-				t.Errorf("jetstream %t, %d messages: Send returned %v", jetStream, len(messages), err)
+			if err := deliver(ctx, s, messages); !errors.Is(err, context.Canceled) {
+				t.Errorf("jetstream %t, %d messages: deliver returned %v", jetStream, len(messages), err)
 			}
 			s.Close()
 		}
@@ -110,13 +110,13 @@ func TestNATSTrustEndsDuringABatch(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := newLocalSet(Options{}).Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": %q, "subject": %q, "jetstream": %t}`, srv.URL, subject, kept)), ignore)
-		if err := s.Send(t.Context(), sampleMessages(1)); err != nil { // connect first
+		if err := deliver(t.Context(), s, sampleMessages(1)); err != nil { // connect first
 			t.Fatal(err)
 		}
 		ctx := &countdownContext{Context: t.Context()}
 		ctx.left.Store(50)
-		if err := s.Send(ctx, sampleMessages(200)); !errors.Is(err, cluster.ErrTrustEnded) {
-			t.Errorf("jetstream %t: Send returned %v", kept, err)
+		if err := deliver(ctx, s, sampleMessages(200)); !errors.Is(err, cluster.ErrTrustEnded) {
+			t.Errorf("jetstream %t: deliver returned %v", kept, err)
 		}
 		s.Close()
 		if err := js.Conn().Flush(); err != nil {
@@ -135,7 +135,7 @@ func TestNATSTrustEndsDuringABatch(t *testing.T) {
 	}
 }
 
-// A server that stops reading does not delay shutdown: Send closes the connection, instead of waiting for the write
+// A server that stops reading does not delay shutdown: the sink closes the connection, instead of waiting for the write
 // timeout. TestBindInterruptsABlockedWrite in natsconn checks how soon.
 func TestNATSServerReadsNothing(t *testing.T) {
 	srv := natstest.Start(t, func(o *server.Options) { o.MaxPayload = 32 << 20 })
@@ -147,7 +147,7 @@ func TestNATSServerReadsNothing(t *testing.T) {
 	}
 }
 
-// cancelBlockedSend cancels a Send to a server that has stopped reading, and returns why the connection then ended.
+// cancelBlockedSend cancels a delivery to a server that has stopped reading, and returns why the connection then ended.
 func cancelBlockedSend(t *testing.T, srv *natstest.Server, jetStream bool) error {
 	moved := errors.New("moved")
 	ctx, cancel := context.WithCancelCause(t.Context())
@@ -172,13 +172,13 @@ func cancelBlockedSend(t *testing.T, srv *natstest.Server, jetStream bool) error
 	closed := conn.StatusChanged(nats.CLOSED)
 	messages := sampleMessages(2)
 	messages[0].Data = bytes.Repeat([]byte("x"), 20<<20) // more than the socket buffers hold
-	if err := s.Send(ctx, messages); !errors.Is(err, moved) {
-		t.Fatalf("Send returned %v; want %v", err, moved)
+	if err := deliver(ctx, s, messages); !errors.Is(err, moved) {
+		t.Fatalf("deliver returned %v; want %v", err, moved)
 	}
 	select {
 	case <-closed:
 	case <-waiting.Done():
-		t.Fatalf("jetstream %t: Send was not over, or the connection still open, after %v", jetStream, testTimeout)
+		t.Fatalf("jetstream %t: the delivery was not over, or the connection still open, after %v", jetStream, testTimeout)
 	}
 	return conn.LastError()
 }
@@ -190,7 +190,7 @@ func TestJetStreamLeavesNothingBehind(t *testing.T) {
 	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed"}`), ignore)
 	defer s.Close()
 	for range 5 {
-		if err := s.Send(t.Context(), sampleMessages(1)); err != nil {
+		if err := deliver(t.Context(), s, sampleMessages(1)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -219,8 +219,8 @@ func TestJetStreamIsSilent(t *testing.T) {
 		}
 	})
 	defer s.Close()
-	if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, context.Canceled) {
-		t.Errorf("Send returned %v", err)
+	if err := deliver(ctx, s, sampleMessages(1)); !errors.Is(err, context.Canceled) {
+		t.Errorf("deliver returned %v", err)
 	}
 	client, err := s.target.(*natsTarget).conn.JetStream(t.Context())
 	if err != nil || client.PublishAsyncPending() != 0 {
@@ -254,7 +254,7 @@ func TestJetStreamKeepsOrderInTrouble(t *testing.T) {
 	defer s.Close()
 	messages := sampleMessages(4)
 	messages[0].Data = []byte(strings.Repeat("x", 50_000))
-	if err := s.Send(t.Context(), messages); err != nil {
+	if err := deliver(t.Context(), s, messages); err != nil {
 		t.Fatal(err)
 	}
 	expectOrder(t, stream, 3, 4)
@@ -301,7 +301,7 @@ func TestJetStreamKeepsOrderFromTheFirstTrouble(t *testing.T) {
 	defer s.Close()
 	messages := sampleMessages(5)
 	messages[2].Data = []byte(strings.Repeat("x", 50_000))
-	if err := s.Send(t.Context(), messages); err != nil {
+	if err := deliver(t.Context(), s, messages); err != nil {
 		t.Fatal(err)
 	}
 	expectOrder(t, stream, 2, 5)
@@ -330,7 +330,7 @@ func TestJetStreamOfAnOldServer(t *testing.T) {
 	}
 	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "batch": {"max": 3}}`), ignore)
 	defer s.Close()
-	if err := s.Send(t.Context(), sampleMessages(6)); err != nil {
+	if err := deliver(t.Context(), s, sampleMessages(6)); err != nil {
 		t.Fatal(err)
 	}
 	var got []string
@@ -401,12 +401,12 @@ func TestJetStreamIsUnavailable(t *testing.T) {
 		}
 	})
 	defer s.Close()
-	if err := s.Send(t.Context(), sampleMessages(2)); err != nil {
+	if err := deliver(t.Context(), s, sampleMessages(2)); err != nil {
 		t.Fatal(err)
 	}
 	srv.Stop()
 	done := make(chan error)
-	go func() { done <- s.Send(t.Context(), sampleMessages(4)[2:]) }()
+	go func() { done <- deliver(t.Context(), s, sampleMessages(4)[2:]) }()
 	srv.Start(t)
 	if err := <-done; err != nil {
 		t.Fatal(err)
@@ -418,8 +418,8 @@ func TestJetStreamIsUnavailable(t *testing.T) {
 	big := sampleMessages(2)
 	big[0].Data = make([]byte, 2<<20)
 	var refused *RefusedError
-	if err := s.Send(t.Context(), big); !errors.As(err, &refused) || refused.Messages != 1 || !strings.Contains(err.Error(), "max_payload") {
-		t.Errorf("Send returned %v", err)
+	if err := deliver(t.Context(), s, big); !errors.As(err, &refused) || refused.Messages != 1 || !strings.Contains(err.Error(), "max_payload") {
+		t.Errorf("deliver returned %v", err)
 	}
 }
 
@@ -437,7 +437,7 @@ func TestPlainNATS(t *testing.T) {
 	}
 	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed.{id}", "jetstream": false, "format": "raw"}`), ignore)
 	defer s.Close()
-	if err := s.Send(t.Context(), sampleMessages(3)); err != nil {
+	if err := deliver(t.Context(), s, sampleMessages(3)); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 3 {
@@ -461,8 +461,8 @@ func TestEndsWhileWaiting(t *testing.T) {
 	})
 	for _, spec := range []string{`{"type": "nats", "url": "` + srv.URL + `", "subject": "feed"}`, `{"type": "event", "topic": "feed"}`} {
 		s := set.Open(readSpec(t, spec), ignore)
-		if err := s.Send(&lateExpiryContext{Context: t.Context(), once: true}, sampleMessages(1)); !errors.Is(err, context.Canceled) {
-			t.Errorf("%s: Send returned %v", spec, err)
+		if err := deliver(&lateExpiryContext{Context: t.Context(), once: true}, s, sampleMessages(1)); !errors.Is(err, context.Canceled) {
+			t.Errorf("%s: deliver returned %v", spec, err)
 		}
 		s.Close()
 	}
@@ -479,7 +479,7 @@ func TestNATSWithoutHeaders(t *testing.T) {
 	defer stop(nil)
 	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed"}`), func(err error) { stop(err) })
 	defer s.Close()
-	if err := s.Send(ctx, sampleMessages(3)); err == nil || !strings.Contains(fmt.Sprint(context.Cause(ctx)), "use NATS 2.2 or later") {
+	if err := deliver(ctx, s, sampleMessages(3)); err == nil || !strings.Contains(fmt.Sprint(context.Cause(ctx)), "use NATS 2.2 or later") {
 		t.Errorf("got %v, reported as %v; want the oldest version named", err, context.Cause(ctx))
 	}
 }
@@ -513,7 +513,7 @@ func TestOneIDOnTwoSubjects(t *testing.T) {
 	for i := range messages {
 		messages[i].ID = "1"
 	}
-	if err := s.Send(t.Context(), messages); err != nil {
+	if err := deliver(t.Context(), s, messages); err != nil {
 		t.Fatal(err)
 	}
 	if info, err := stream.Info(t.Context()); err != nil || info.State.Msgs != 2 {
@@ -553,7 +553,7 @@ func TestSubjectTooLongForNATS(t *testing.T) {
 	srv := natstest.Start(t)
 	natstest.CreateStream(t, srv.JetStream(t), "LONG", strings.Repeat("x", 4000))
 	for _, jetStream := range []bool{false, true} {
-		for length, want := range map[int]int{4000: 0, 4096: 3} {
+		for length, want := range map[int]string{4000: "<nil>", 4096: "rejects every message: publish message 7-3: the subject has 4096 bytes"} {
 			ctx, cancel := context.WithCancelCause(t.Context())
 			spec := fmt.Sprintf(`{"type": "nats", "url": %q, "subject": %q, "jetstream": %t}`, srv.URL, strings.Repeat("x", length), jetStream)
 			s := newLocalSet(Options{}).Open(readSpec(t, spec), func(err error) {
@@ -561,9 +561,8 @@ func TestSubjectTooLongForNATS(t *testing.T) {
 					cancel(err)
 				}
 			})
-			refused := &RefusedError{}
-			if err := s.Send(ctx, sampleMessages(3)); err != nil && !errors.As(err, &refused) || refused.Messages != want {
-				t.Errorf("jetstream %t, %d bytes: want %d messages rejected, got %v", jetStream, length, want, err)
+			if err := deliver(ctx, s, sampleMessages(3)); !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("jetstream %t, %d bytes: got %v, want %s", jetStream, length, err, want)
 			}
 			s.Close()
 			cancel(nil)

@@ -31,8 +31,8 @@ func TestGivesUp(t *testing.T) {
 	t.Parallel()
 	s, rec := openRefusingSink(t, http.StatusServiceUnavailable, Options{}, `, "on_error": "drop"`)
 	var refused *RefusedError
-	if err := s.Send(t.Context(), sampleMessages(1)); !errors.As(err, &refused) || refused.Messages != 1 || !strings.Contains(err.Error(), "503") {
-		t.Fatalf("Send returned %v", err)
+	if err := deliver(t.Context(), s, sampleMessages(1)); !errors.As(err, &refused) || refused.Messages != 1 || !strings.Contains(err.Error(), "503") {
+		t.Fatalf("deliver returned %v", err)
 	}
 	if rec.count() < 2 {
 		t.Errorf("%d attempts", rec.count())
@@ -61,9 +61,9 @@ func TestOnlyOffendingMessagesAreDropped(t *testing.T) {
 		}
 	})
 	var refused *RefusedError
-	err := openHTTP(t, rec.URL, `, "batch": {"max": 100}`, ignore).Send(t.Context(), sampleMessages(50))
+	err := deliver(t.Context(), openHTTP(t, rec.URL, `, "batch": {"max": 100}`, ignore), sampleMessages(50))
 	if !errors.As(err, &refused) || refused.Messages != 2 {
-		t.Errorf("Send returned %v", err)
+		t.Errorf("deliver returned %v", err)
 	}
 	var want []string
 	for _, m := range sampleMessages(50) {
@@ -95,8 +95,8 @@ func TestHalvesShareTheTime(t *testing.T) {
 	s := openHTTP(t, rec.URL, `, "on_error": "drop", "batch": {"max": 4}`, ignore)
 	s.spec.Retry.GiveUp = cluster.Duration(200 * time.Millisecond)
 	var refused *RefusedError
-	if err := s.Send(t.Context(), sampleMessages(4)); !errors.As(err, &refused) || refused.Messages != 4 {
-		t.Errorf("Send returned %v", err)
+	if err := deliver(t.Context(), s, sampleMessages(4)); !errors.As(err, &refused) || refused.Messages != 4 {
+		t.Errorf("deliver returned %v", err)
 	}
 	if attempts["7-1"] == 0 || len(attempts) != 1 {
 		t.Errorf("the attempts are %v, want some for the first message only", attempts)
@@ -113,8 +113,8 @@ func TestGivesUpInSilence(t *testing.T) {
 	s.spec.Retry.GiveUp = cluster.Duration(20 * time.Millisecond)
 	begun := time.Now()
 	var refused *RefusedError
-	if err := s.Send(t.Context(), sampleMessages(5)); !errors.As(err, &refused) || refused.Messages != 5 || !strings.Contains(err.Error(), "429") {
-		t.Errorf("Send returned %v", err)
+	if err := deliver(t.Context(), s, sampleMessages(5)); !errors.As(err, &refused) || refused.Messages != 5 || !strings.Contains(err.Error(), "429") {
+		t.Errorf("deliver returned %v", err)
 	}
 	if took := time.Since(begun); rec.count() != 1 || took < 5*20*time.Millisecond {
 		t.Errorf("%d requests, and 5 messages were given up within %s", rec.count(), took)
@@ -129,8 +129,8 @@ func TestDeadLetters(t *testing.T) {
 	for i, status := range []int{http.StatusBadRequest, http.StatusServiceUnavailable} {
 		s, _ := openRefusingSink(t, status, set, `, "on_error": "dead_letter", "dead_letter": {"topic": "lost"}`)
 		messages := sampleMessages(i + 1)[i:]
-		if err := s.Send(t.Context(), messages); err != nil {
-			t.Fatalf("Send returned %v", err)
+		if err := deliver(t.Context(), s, messages); err != nil {
+			t.Fatalf("deliver returned %v", err)
 		}
 	}
 	for i, e := range log.all("lost", 2) {
@@ -152,7 +152,7 @@ func TestNotOnThisNode(t *testing.T) {
 			reported = err
 			cancel()
 		})
-		if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, context.Canceled) || reported == nil || !strings.Contains(reported.Error(), want) {
+		if err := deliver(ctx, s, sampleMessages(1)); !errors.Is(err, context.Canceled) || reported == nil || !strings.Contains(reported.Error(), want) {
 			t.Errorf("%s: %v, reported %v", spec, err, reported)
 		}
 		s.Close()

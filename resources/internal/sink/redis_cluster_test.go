@@ -34,7 +34,7 @@ func TestRedisCluster(t *testing.T) {
 			}
 		})
 		for range 2 {
-			if err := s.Send(t.Context(), sampleMessages(2)); err != nil {
+			if err := deliver(t.Context(), s, sampleMessages(2)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -51,12 +51,12 @@ func TestRedisClusterWithoutTheOneNamed(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	s := openRedis(t, newLocalSet(Options{}), first.Addr, `"stream": "a"`, ignore) // the key is on the second member
-	if err := s.Send(ctx, sampleMessages(1)); err != nil {
+	if err := deliver(ctx, s, sampleMessages(1)); err != nil {
 		t.Fatal(err)
 	}
 	first.Kill()
 	second.Do("CLIENT", "KILL", "TYPE", "normal")
-	if err := s.Send(ctx, sampleMessages(2)[1:]); err != nil {
+	if err := deliver(ctx, s, sampleMessages(2)[1:]); err != nil {
 		t.Fatal(err)
 	}
 	if n, err := redis.Int(second.Do("XLEN", "a"), nil); n != 2 {
@@ -85,7 +85,7 @@ func TestRedisClusterMovesASlot(t *testing.T) {
 		func() { done() },
 	} {
 		step()
-		if err := s.Send(ctx, sampleMessages(2)); err != nil {
+		if err := deliver(ctx, s, sampleMessages(2)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -49,7 +49,7 @@ func TestRedisWithoutTransactions(t *testing.T) {
 						cancel(err)
 					}
 				})
-				if err := s.Send(ctx, messages); err != nil {
+				if err := deliver(ctx, s, messages); err != nil {
 					t.Fatalf("an attempt on the %s failed: %v", to, err)
 				}
 			}

@@ -41,7 +41,7 @@ func TestRedis(t *testing.T) {
 	if _, err := conn.Do("SET", "feed.feed", "x"); err != nil {
 		t.Fatal(err)
 	}
-	if err := stream.Send(t.Context(), sampleMessages(250)); err != nil {
+	if err := deliver(t.Context(), stream, sampleMessages(250)); err != nil {
 		t.Fatal(err)
 	}
 	entries, err := redis.Values(conn.Do("XRANGE", "feed.feed", "-", "+"))
@@ -60,7 +60,7 @@ func TestRedis(t *testing.T) {
 	listener.Receive()
 	channel := set.Open(readSpec(t, `{"type": "redis", "channel": "feed.${data}", "format": "raw", `+url+`}`), ignore)
 	defer channel.Close()
-	if err := channel.Send(t.Context(), sampleMessages(1)); err != nil {
+	if err := deliver(t.Context(), channel, sampleMessages(1)); err != nil {
 		t.Fatal(err)
 	}
 	if m, ok := listener.ReceiveWithTimeout(testTimeout).(redis.Message); !ok || string(m.Data) != "m0" {
@@ -77,14 +77,14 @@ func TestRedisHangs(t *testing.T) {
 	server := redistest.Start(t)
 	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "redis", "url": "redis://`+server.Addr+`", "stream": "a", "timeout": "100ms"}`), ignore)
 	defer s.Close()
-	if err := s.Send(t.Context(), sampleMessages(1)); err != nil {
+	if err := deliver(t.Context(), s, sampleMessages(1)); err != nil {
 		t.Fatal(err)
 	}
 	server.Stop()
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 500*time.Millisecond, errors.New("moved"))
 	defer cancel()
-	if err := s.Send(ctx, sampleMessages(1)); err == nil || err.Error() != "moved" {
-		t.Errorf("Send returned %v", err)
+	if err := deliver(ctx, s, sampleMessages(1)); err == nil || err.Error() != "moved" {
+		t.Errorf("deliver returned %v", err)
 	}
 }
 
@@ -206,12 +206,12 @@ func TestRedisPipelinesBatches(t *testing.T) {
 		})
 		sending.Go(func() {
 			if i > 0 {
-				if err := s.Send(t.Context(), sampleMessages(3)); err != nil {
+				if err := deliver(t.Context(), s, sampleMessages(3)); err != nil {
 					t.Error(err)
 				}
 				return
 			}
-			if err := s.Send(leaving, sampleMessages(3)); !errors.Is(err, context.Canceled) {
+			if err := deliver(leaving, s, sampleMessages(3)); !errors.Is(err, context.Canceled) {
 				t.Errorf("who left: %v", err)
 			}
 			close(r.replyGate)
@@ -242,12 +242,12 @@ func TestRedisFailover(t *testing.T) {
 			reported = append(reported, err.Error())
 		}
 	})
-	if err := s.Send(ctx, sampleMessages(1)); err != nil {
+	if err := deliver(ctx, s, sampleMessages(1)); err != nil {
 		t.Fatal(err)
 	}
 	before.Follow(after)
 	r.upstream.Store(after.Addr)
-	if err := s.Send(ctx, sampleMessages(2)[1:]); err != nil {
+	if err := deliver(ctx, s, sampleMessages(2)[1:]); err != nil {
 		t.Fatal(err)
 	}
 	if len(reported) != 1 || !strings.Contains(reported[0], "READONLY") {
@@ -270,8 +270,8 @@ func TestRedisEndsWhileConnecting(t *testing.T) {
 	}
 	r.run(t)
 	s := openRedis(t, newLocalSet(Options{}), r.Addr().String()+"/1", `"stream": "feed"`, ignore)
-	if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, context.Canceled) {
-		t.Errorf("Send returned %v", err)
+	if err := deliver(ctx, s, sampleMessages(1)); !errors.Is(err, context.Canceled) {
+		t.Errorf("deliver returned %v", err)
 	}
 	if info := fmt.Sprintf("%s", server.Do("INFO", "commandstats")); strings.Contains(info, "xadd") {
 		t.Error("it was sent")
@@ -284,7 +284,7 @@ func TestRedisChannelOfAFullServer(t *testing.T) {
 	defer cancel(nil)
 	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "redis", "channel": "c", "url": "`+server.URL()+`"}`), cancel)
 	defer s.Close()
-	_ = s.Send(ctx, sampleMessages(3))
+	_ = deliver(ctx, s, sampleMessages(3))
 	if stats := fmt.Sprintf("%s", server.Do("INFO", "commandstats")); !strings.Contains(stats, "publish:calls=3,") {
 		t.Errorf("not published: %v", context.Cause(ctx))
 	}

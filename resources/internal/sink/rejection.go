@@ -160,7 +160,7 @@ func (d *delivery[T]) abandonMessages(ctx context.Context, messages []Message, s
 	}
 	if lost > 0 {
 		d.Sink.countAbandoned(d.owner.Origin(), lost)
-		d.reportAbandoned(&RefusedError{Messages: lost, Err: d.reason})
+		d.owner.Abandoned(&RefusedError{Messages: lost, Err: d.reason})
 	}
 	var giveUpFrom time.Time
 	if d.rejected = owed; sinkWorks {

@@ -56,7 +56,7 @@ func TestBadMessagesAreIsolated(t *testing.T) {
 				if singly {
 					s.target = receiveTarget(func(ctx context.Context, m Message) error { return d.insert(ctx, []Message{m}) })
 				}
-				err := s.Send(t.Context(), sampleMessages(1000))
+				err := deliver(t.Context(), s, sampleMessages(1000))
 				if refused, ok := errors.AsType[*RefusedError](err); !ok || refused.Messages != len(bad) || len(d.rows) != 1000-len(bad) {
 					t.Fatalf("bad %v, singly %t: %d rows arrived (%v), want all others", bad, singly, len(d.rows), err)
 				}
@@ -80,10 +80,10 @@ func TestFailingSinkGetsNoMoreRequests(t *testing.T) {
 			d := &table{accepts: func([]Message) bool { return false }}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(minutes)*time.Minute+time.Second)
 			defer cancel()
-			err := d.open(t, onError).Send(ctx, sampleMessages(1000))
+			err := deliver(ctx, d.open(t, onError), sampleMessages(1000))
 			refused, gaveUp := errors.AsType[*RefusedError](err)
 			if d.requests > 10*minutes || gaveUp != (onError == errorDrop) || gaveUp && refused.Messages != 1000 {
-				t.Errorf("%s: %d requests, and Send returned %v; want at most 10 a minute, and all messages dropped or none", onError, d.requests, err)
+				t.Errorf("%s: %d requests, and deliver returned %v; want at most 10 a minute, and all messages dropped or none", onError, d.requests, err)
 			}
 		})
 	}
@@ -95,14 +95,14 @@ func TestBatchesShrinkAndGrow(t *testing.T) {
 		most, last := 300, 0
 		d := &table{accepts: func(batch []Message) bool { last = len(batch); return last <= most }}
 		s, messages := d.open(t, errorBlock), sampleMessages(50_000)
-		if err := s.Send(t.Context(), messages); err != nil || len(d.rows) != len(messages) || !slices.IsSorted(d.rows) {
+		if err := deliver(t.Context(), s, messages); err != nil || len(d.rows) != len(messages) || !slices.IsSorted(d.rows) {
 			t.Fatalf("%d rows arrived (%v), want all in order", len(d.rows), err)
 		}
 		if d.failed > 7 || d.requests > 280 {
 			t.Errorf("%d of %d requests failed, want at most 7 of 280", d.failed, d.requests)
 		}
 		most = 1000
-		if err := s.Send(t.Context(), messages); err != nil || last != most {
+		if err := deliver(t.Context(), s, messages); err != nil || last != most {
 			t.Errorf("the last batch has %d messages (%v), want batch.max", last, err)
 		}
 	})
@@ -113,8 +113,8 @@ func TestRandomFailuresKeepBatchesLarge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 1))
 		d := &table{accepts: func([]Message) bool { return random.IntN(2) == 0 }}
-		if err := d.open(t, errorDrop).Send(t.Context(), sampleMessages(20_000)); err != nil || d.requests > 600 {
-			t.Errorf("%d requests, and Send returned %v; want at most 600, and no loss", d.requests, err)
+		if err := deliver(t.Context(), d.open(t, errorDrop), sampleMessages(20_000)); err != nil || d.requests > 600 {
+			t.Errorf("%d requests, and deliver returned %v; want at most 600, and no loss", d.requests, err)
 		}
 	})
 }
@@ -133,7 +133,7 @@ func TestPairsStayTogether(t *testing.T) {
 			}
 			return d.insert(ctx, batch)
 		})
-		if err := s.Send(t.Context(), sampleMessages(3000)); len(d.rows) != 2992 {
+		if err := deliver(t.Context(), s, sampleMessages(3000)); len(d.rows) != 2992 {
 			t.Errorf("%d lines arrived (%v), want all but four pairs", len(d.rows), err)
 		}
 	})
@@ -188,7 +188,7 @@ func TestWhichHTTPFailuresSplitABatch(t *testing.T) {
 				test.fail(w, r)
 			})
 			s := openHTTP(t, rec.URL, `, "format": "jsonl", "timeout": "3s", "success": "status == 200 && !data.errors"`, ignore)
-			if err := s.Send(t.Context(), sampleMessages(8)); err != nil {
+			if err := deliver(t.Context(), s, sampleMessages(8)); err != nil {
 				t.Fatal(err)
 			}
 			for i, want := range test.want {

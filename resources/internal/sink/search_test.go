@@ -51,7 +51,7 @@ func (f *failingTarget) sendBatchTo(t *testing.T, d *table, n int, singly bool) 
 	if singly {
 		f.target = receiveTarget(func(ctx context.Context, m Message) error { return d.insert(ctx, []Message{m}) })
 	}
-	_ = s.Send(t.Context(), sampleMessages(n)) // d has the result
+	_ = deliver(t.Context(), s, sampleMessages(n)) // d has the result
 }
 
 var failures = map[string]failingTarget{
@@ -128,7 +128,7 @@ func TestGoodMessageAmongBadOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for good := uint64(3); good <= 100; good++ {
 			d := &table{accepts: refuseRows(listRows(2, 100, func(n uint64) bool { return n != good })...)}
-			if err := d.open(t, errorDrop).Send(t.Context(), sampleMessages(100)); !slices.Equal(d.rows, []uint64{1, good}) {
+			if err := deliver(t.Context(), d.open(t, errorDrop), sampleMessages(100)); !slices.Equal(d.rows, []uint64{1, good}) {
 				t.Fatalf("got the rows %v (%v), want 1 and %d", d.rows, err, good)
 			}
 		}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"runtime"
 	"strings"
@@ -22,7 +21,6 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/natsconn"
 	"github.com/drm-cluster/drm/resources/internal/redisconn"
 )
@@ -132,7 +130,7 @@ func TestStdoutLinesDoNotMix(t *testing.T) {
 	var senders sync.WaitGroup
 	for range 20 {
 		senders.Go(func() {
-			if err := set.Open(Spec{}, ignore).Send(t.Context(), sampleMessages(50)); err != nil {
+			if err := deliver(t.Context(), set.Open(Spec{}, ignore), sampleMessages(50)); err != nil {
 				t.Error(err)
 			}
 		})
@@ -146,7 +144,7 @@ func TestStdoutLinesDoNotMix(t *testing.T) {
 	}
 }
 
-// While standard output is blocked, Send and Close each return when their context ends.
+// While standard output is blocked, a delivery and Close each end when their context ends.
 func TestStdoutHangs(t *testing.T) {
 	r, w := io.Pipe()
 	set := NewSet(Options{Stdout: w})
@@ -154,15 +152,15 @@ func TestStdoutHangs(t *testing.T) {
 	for range 2 { // one that writes, and one that waits for the lock
 		ctx, cancel := context.WithCancelCause(t.Context())
 		result := make(chan error)
-		go func() { result <- set.Open(Spec{}, ignore).Send(ctx, sampleMessages(1)) }()
+		go func() { result <- deliver(ctx, set.Open(Spec{}, ignore), sampleMessages(1)) }()
 		cancel(cause)
 		if err := <-result; !errors.Is(err, cause) {
-			t.Errorf("Send returned %v", err)
+			t.Errorf("deliver returned %v", err)
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	result := make(chan error)
-	go func() { result <- set.Open(Spec{}, ignore).Send(ctx, sampleMessages(1)) }()
+	go func() { result <- deliver(ctx, set.Open(Spec{}, ignore), sampleMessages(1)) }()
 	if _, err := r.Read(make([]byte, 1)); err != nil { // a write is now in the middle of a line
 		t.Fatal(err)
 	}
@@ -197,7 +195,7 @@ func TestStdoutRecovers(t *testing.T) {
 	out := &failOnceWriter{}
 	var reported []error
 	set := NewSet(Options{Stdout: out})
-	if err := set.Open(Spec{}, func(err error) { reported = append(reported, err) }).Send(t.Context(), sampleMessages(2)); err != nil {
+	if err := deliver(t.Context(), set.Open(Spec{}, func(err error) { reported = append(reported, err) }), sampleMessages(2)); err != nil {
 		t.Fatal(err)
 	}
 	if got := strings.Count(out.String(), "\n"); got != 3 || !strings.HasPrefix(out.String(), "{\"spe\n{\"specversion") {
@@ -227,30 +225,4 @@ func (l *lateExpiryContext) Err() error {
 	}
 	l.over.Store(l.once)
 	return l.Context.Err()
-}
-
-// An interrupted Send reports how many messages are done. Messages refused earlier are counted and included, so they
-// are not resent.
-func TestInterruptedSendReportsItsProgress(t *testing.T) {
-	moved := errors.New("moved")
-	ctx, move := context.WithCancelCause(t.Context())
-	rec := receive(t, func(n int, w http.ResponseWriter, _ *http.Request) {
-		switch n {
-		case 1:
-			w.WriteHeader(http.StatusBadRequest)
-		case 3:
-			move(moved)
-			w.WriteHeader(http.StatusServiceUnavailable)
-		}
-	})
-	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
-	defer clients.Close()
-	dropped := 0
-	set := NewSet(Options{Stdout: io.Discard, Clients: clients, Meter: metrics.Meter{Dropped: func(_, _ string, n int) { dropped += n }}})
-	s := set.Open(readSpec(t, `{"type": "http", "url": "`+rec.URL+`"}`), ignore)
-	defer s.Close()
-	var ended *EndedError
-	if err := s.Send(ctx, sampleMessages(5)); !errors.As(err, &ended) || !errors.Is(err, moved) || ended.Done != 2 || dropped != 1 {
-		t.Errorf("Send returned %#v and has counted %d as dropped", err, dropped)
-	}
 }
