@@ -148,11 +148,6 @@ var postMutants = []mutant{
 		in:    "resources/internal/httpclient", test: "TestSilenceRetiresHTTP2Conn", output: `the request after the silence failed`,
 	},
 	{
-		rule: "Only the proxy gets its credentials.", broken: "they stay in a request that is repeated in a tunnel",
-		edits: []edit{{"resources/internal/httpclient/proxy.go", "r.header.Clone()", "r.header"}},
-		in:    "resources/internal/httpclient", test: "TestProxyThatOnlyTunnels", output: `the server got the proxy's credentials`,
-	},
-	{
 		rule: "A request is sent at most once.", broken: "a response that squid has lost leaves no doubt",
 		edits: []edit{{"resources/internal/httpclient/proxy.go", "sent && x.snapshot().sent", "false"}},
 		in:    "resources/internal/httpclient", test: "TestProxyErrors", output: `sent true`,

@@ -10,8 +10,7 @@
 //   - Every request is an ordinary one, made by net/http, with a User-Agent. The package only observes how much of the
 //     request was written (exchange.go).
 //   - The server gets a complete request at most once. Post repeats a request only if the server certainly has not
-//     processed it, or has asked for other credentials with a 401, or if a refusal may be that of a proxy which allows
-//     only tunnels (proxy.go).
+//     processed it, or has asked for other credentials with a 401.
 //   - An Answer is Accepted only if the whole body was written.
 //   - An Error without Sent means that the server has no complete request, or has refused it in one of those ways.
 //     With Sent, the outcome is unknown.
@@ -115,7 +114,6 @@ type pool struct {
 	fresh          *transport               // for Fresh over HTTP/1.1
 	expectContinue *transport               // for ExpectContinue over HTTP/1.1
 	hosts          map[string]*hostLimiters // by host:port; guarded by Clients.mu
-	tunneled       sync.Map                 // by host:port, whether http URLs need a tunnel; see Poster.sendPlain
 	tunnelDenied   sync.Map                 // the host:port to which the proxy has refused a tunnel
 }
 

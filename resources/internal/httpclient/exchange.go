@@ -76,7 +76,6 @@ type request struct {
 	mode        string      // Target.Connection for a delivery, modeFetch, modeStream, or empty
 	needsBody   bool        // wait for the response body as long as the context allows
 	isMessage   bool        // the request is made by Post
-	once        bool        // Message.Once
 	isRefresh   bool        // the request is a login with a refresh token
 	hasClient   bool        // the request is a refresh that also identifies a client
 	turn        *limit.Turn // at its server; nil for Fetch, whose caller has it

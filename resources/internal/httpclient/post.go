@@ -217,7 +217,7 @@ func (p *Poster) deliver(ctx context.Context, limiter *connLimiter, m Message, h
 			return nil, p.newError(t.URL, err, false)
 		}
 	}
-	r := request{method: cmp.Or(t.Method, http.MethodPost), header: header, body: m.Body, mode: cmp.Or(t.Connection, Reuse), isMessage: true, once: m.Once}
+	r := request{method: cmp.Or(t.Method, http.MethodPost), header: header, body: m.Body, mode: cmp.Or(t.Connection, Reuse), isMessage: true}
 	r.url, err = t.Secrets.FillURL(cmp.Or(m.URL, t.URL))
 	if err == nil {
 		err = t.Signing.sign(header, m.ID, time.Now(), m.Body)

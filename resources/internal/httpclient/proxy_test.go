@@ -132,29 +132,6 @@ func TestAbsoluteForm(t *testing.T) {
 	}
 }
 
-// A proxy that allows only CONNECT is detected by the first message, and the server gets each message once.
-func TestProxyThatOnlyTunnels(t *testing.T) {
-	refusals := []string{formatResponse(403, "Via: 1.1 squid", "X-Squid-Error: ERR_ACCESS_DENIED 0")}
-	for _, status := range []int{400, 403, 404, 405, 501} {
-		refusals = append(refusals, formatResponse(status))
-	}
-	for _, refusal := range refusals {
-		for once, wantForwarded := range map[bool]int{false: 1, true: 0} {
-			s := serve(t, func(_ http.ResponseWriter, r *http.Request) { checkNoProxyCredentials(t, r) })
-			through := startProxy(t, established, refusal)
-			p := open(t, s.URL, "", through.network)
-			for range 2 {
-				if a, err := p.Post(t.Context(), Message{Body: []byte("hello"), Once: once}); err != nil || !a.Accepted {
-					t.Errorf("%q, once %t: got %+v, %v; want the message accepted", refusal, once, a, err)
-				}
-			}
-			if got := through.listRequests(); strings.Count(got, "POST") != wantForwarded || len(s.headerValues("")) != 2 {
-				t.Errorf("%q, once %t: the server got %d of 2 messages, and the proxy %s", refusal, once, len(s.headerValues("")), got)
-			}
-		}
-	}
-}
-
 // A message that a proxy might repeat goes through a tunnel, even to a server to which the proxy has forwarded. A
 // proxy that denies the tunnel is asked only once.
 func TestMessageWithoutABodyPrefersATunnel(t *testing.T) {
@@ -173,35 +150,18 @@ func TestMessageWithoutABodyPrefersATunnel(t *testing.T) {
 	}
 }
 
-func TestProxyThatHangsUpGetsTunnels(t *testing.T) {
-	p := open(t, serve(t, respondOK).URL, "", startProxy(t, established, "").network)
-	_, first := p.postHello(t.Context())
-	if _, second := p.postHello(t.Context()); first == nil || second != nil {
-		t.Errorf("got %v, then %v; want only the first message to fail", first, second)
-	}
-}
-
-func TestServerIsDownBehindProxyThatOnlyTunnels(t *testing.T) {
-	a, err := open(t, "http://x.invalid", "", startProxy(t, formatResponse(503), formatResponse(400)).network).postHello(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "tunnel through network.proxy: status 503") {
-		t.Errorf("got %+v, %v; want the error of the tunnel", a, err)
-	}
-}
-
-// Once the proxy has forwarded a request, a refusal is the server's, and is not repeated in a tunnel.
-func TestServerRefusesBehindProxy(t *testing.T) {
-	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodPost {
-			w.WriteHeader(http.StatusForbidden)
+// A refusal through a proxy that omits Via is the server's answer. The server gets the message once, and the proxy is
+// asked for no tunnel.
+func TestRefusedRequestIsNotRepeatedInATunnel(t *testing.T) {
+	for _, status := range []int{400, 403, 404, 405, 501} {
+		for _, once := range []bool{false, true} {
+			s := serve(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
+			through := startProxy(t, established, passOn)
+			a, err := open(t, s.URL, "", through.network).Post(t.Context(), Message{Body: []byte("hello"), Once: once})
+			if got, want := through.listRequests(), "POST "+s.URL+"/"; err != nil || a.Status != status || got != want {
+				t.Errorf("once %t: got %+v, %v, and the proxy %s; want %d and %s", once, a, err, got, status, want)
+			}
 		}
-	})
-	through := startProxy(t, established, passOn)
-	p := open(t, s.URL, "", through.network)
-	if _, err := p.Ask(t.Context(), http.MethodGet, s.URL, nil); err != nil {
-		t.Fatal(err)
-	}
-	if a, err := p.postHello(t.Context()); err != nil || a.Status != http.StatusForbidden || strings.Contains(through.listRequests(), "CONNECT") {
-		t.Errorf("got %+v, %v, and the proxy %s; want 403 and no tunnel", a, err, through.listRequests())
 	}
 }
 
@@ -215,7 +175,6 @@ func TestProxyErrors(t *testing.T) {
 		sent           bool
 	}{
 		{formatResponse(407), "status 407 Proxy Authentication Required; check the user in network.proxy", false},
-		{formatResponse(403), "status 403 from network.proxy or the server; tunnel through network.proxy: status 403", false},
 		{squid(403, "ERR_ACCESS_DENIED"), "forward through network.proxy: ERR_ACCESS_DENIED: status 403 Forbidden; allow", false},
 		{squid(503, "ERR_CONNECT_FAIL"), "ERR_CONNECT_FAIL", false},
 		{squid(503, "ERR_DNS_FAIL"), "ERR_DNS_FAIL", false},
@@ -223,6 +182,7 @@ func TestProxyErrors(t *testing.T) {
 		{squid(403, "ERR_TOO_BIG"), "ERR_TOO_BIG", true},
 		{squid(413, "ERR_TOO_BIG"), "", false},
 		{formatResponse(403, "Via: 1.1 squid"), "", false},
+		{formatResponse(403), "", false},
 		{formatResponse(400), "", false},
 	} {
 		p := open(t, "http://x.invalid", "", startProxy(t, formatResponse(403), test.response).network)
