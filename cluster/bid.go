@@ -332,10 +332,7 @@ type pendingBid struct {
 func (l *Loop) bidValues(now Instant) func(*slot) []byte {
 	wall, texts := wallClock(), map[Arrival][]byte{}
 	return func(s *slot) []byte {
-		var a Arrival
-		if l.AllRead(FormArrival) {
-			a = l.arrivalOf(s, now, wall)
-		}
+		a := l.arrivalOf(s, now, wall)
 		if texts[a] == nil {
 			texts[a] = encodeClaim(ClaimValue{Node: l.cfg.Self.ID, Arrival: a})
 		}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -83,7 +82,7 @@ type Node struct {
 	Term     TermID  `json:"term"`
 	Version  string  `json:"version,omitempty"`
 	Planners []int   `json:"planners"`
-	// storage formats newer than version 1 that the node can read (Loop.AllRead)
+	// storage formats newer than version 1 that the node can read; see Formats
 	Reads    []string          `json:"reads,omitempty"`
 	Zone     string            `json:"zone,omitempty"`
 	Labels   map[string]string `json:"labels,omitempty"`
@@ -104,7 +103,7 @@ type Node struct {
 	// Identified reports whether the node has credentials for the HTTP listeners of other nodes.
 	Identified bool `json:"identified,omitempty"`
 	// Access is "restricted" if the node's HTTP listener authenticates clients, or else "read_only" if it rejects all
-	// writes. It is empty if the listener admits every client, and for older releases.
+	// writes. It is empty if the listener admits every client.
 	Access string `json:"access,omitempty"`
 	// Silence is how long this node's leases must have gone unrenewed before other nodes may take over its resources.
 	// If it is 0, they wait for the leases to expire.
@@ -130,9 +129,6 @@ type Over struct {
 	// Reason describes why the node ended the term itself. It is empty if another process wrote this record.
 	Reason string `json:"reason,omitempty"`
 }
-
-// FormOver names the storage format of a node record that has the Over field.
-const FormOver = "node/2"
 
 // MaxWeight is the maximum weight of a node or a resource. It keeps every weighted comparison of loads within 64 bits
 // for up to 2^43 units of load.
@@ -192,12 +188,8 @@ type ClaimValue struct {
 	Origin   string     `json:"origin,omitempty"` // the node that handed it off while leaving, and gets it back first
 	// Released means that the runner has returned and the holder is about to delete the claim.
 	Released bool `json:"released,omitempty"`
-	// Arrival is set only if every live node could read FormArrival when the claim was written.
 	Arrival
 }
-
-// FormArrival names the storage format of claims that include an Arrival.
-const FormArrival = "claim/2"
 
 // Arrival records how a resource came to its holder. It is unchanged when the holder restarts the resource.
 type Arrival struct {
@@ -456,28 +448,4 @@ func CheckID(id string) error {
 
 func isIDRune(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._-~:@+=", r)
-}
-
-// During a rolling upgrade or rollback, old and new nodes read each other's data. A new storage format is therefore
-// written only while every live node's record lists it in Reads. CONTRIBUTING.md describes how to add one.
-
-// AllRead reports whether every live node in this node's view can read the given storage format. It returns false while
-// this node is not registered. It doesn't block and may be called from any goroutine, before every write.
-func (l *Loop) AllRead(form string) bool {
-	reads := l.reads.Load()
-	return reads != nil && slices.Contains(*reads, form)
-}
-
-// AllRead reports whether every live node can read the given storage format. It returns false if there are no nodes.
-func (s *Snapshot) AllRead(form string) bool { return slices.Contains(*s.view.reads, form) }
-
-// commonReads returns the storage formats that all members can read.
-func commonReads(members []*peer) *[]string {
-	var common []string
-	if len(members) > 0 {
-		common = slices.DeleteFunc(slices.Clone(members[0].Reads), func(form string) bool {
-			return slices.ContainsFunc(members, func(p *peer) bool { return !slices.Contains(p.Reads, form) })
-		})
-	}
-	return &common
 }

@@ -31,9 +31,6 @@ type Config struct {
 	// a store that scans all keys of a lease for each put on it.
 	ClaimsPerLease int
 
-	// Reads names the storage formats newer than version 1 that this program can read. Nodes write a format once all of
-	// them can read it.
-	Reads []string
 	// Abort, when closed, makes the node leave immediately, without further hand-offs.
 	Abort <-chan struct{}
 	// Begin, if not nil, is called on each run's goroutine before the runner. Wrapping the Runner would have the same

@@ -231,11 +231,6 @@ func TestFailoverAfterAnElection(t *testing.T) {
 	}{
 		"machine lost":  {func(s *sim) { s.crash("a", false) }, 5500 * time.Millisecond},
 		"worker killed": {func(s *sim) { s.crash("a", true) }, time.Second},
-		"worker killed beside an old node": {func(s *sim) {
-			s.joinOld()
-			time.Sleep(time.Second)
-			s.crash("a", true)
-		}, time.Second},
 		"restarted": {func(s *sim) {
 			s.crash("a", false)
 			s.start("a", func(cfg *cluster.Config) { cfg.Judge = func(cluster.Life) cluster.Verdict { return cluster.Dead } })

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"encoding/json"
 	"time"
 )
@@ -81,10 +80,10 @@ func (v *view) recordLivePeers(b Batch, now Instant) {
 // releasedLoss returns the loss that a released claim records, nil if it records none.
 func releasedLoss(claim []byte, now Instant) *loss {
 	var c ClaimValue
-	if json.Unmarshal(claim, &c) != nil || c.Stopped == nil && c.Complete == nil {
+	if json.Unmarshal(claim, &c) != nil || c.Stopped == nil {
 		return nil
 	}
-	return &loss{lastAliveAt: instantOf(*cmp.Or(c.Stopped, c.Complete), now), complete: c.Complete}
+	return &loss{lastAliveAt: instantOf(*c.Stopped, now), complete: c.Complete}
 }
 
 // lastLoss returns the loss record for a slot from an old view, assuming that its last runner has stopped by now. s may

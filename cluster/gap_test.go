@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -248,37 +247,6 @@ func TestGapAfterAPauseBeginsWhenTheRunWasComplete(t *testing.T) {
 	})
 }
 
-// Earlier releases wrote only "complete" into a released claim.
-func TestReleasedClaimOfAnEarlierRelease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		runner := &receiver{complete: time.Now(), began: make(chan time.Time, 10)}
-		a := r.start("a", clustertest.Network{}, func(_ *rigNode, c *cluster.Config) {
-			c.Runners, c.Store = map[string]cluster.Runner{"x": runner}, storeWithoutStopTimes{c.Store}
-		})
-		<-runner.began
-		for _, spec := range []string{`{"paused":true}`, `{}`} {
-			time.Sleep(time.Minute)
-			r.memory.Put(cluster.ResourcePath(rigKey(0)), spec)
-		}
-		last := <-runner.began
-		if _, claim := r.claimOf(rigKey(0)); !last.Equal(runner.complete) || time.Duration(claim.Gap).Round(10*time.Second) != 2*time.Minute {
-			t.Errorf("complete until %s, with %s of downtime; want %s and 2m", last, time.Duration(claim.Gap), runner.complete)
-		}
-		r.end(a)
-	})
-}
-
-type storeWithoutStopTimes struct{ cluster.Store }
-
-func (s storeWithoutStopTimes) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
-	ops = slices.Clone(ops)
-	for i := range ops {
-		ops[i].Value = regexp.MustCompile(`"stopped":"[^"]*",`).ReplaceAll(ops[i].Value, nil)
-	}
-	return s.Store.Commit(ctx, ops)
-}
-
 // After a crash, LastRun is an estimate. It never becomes a Complete time, also if a run that reports nothing passes it
 // on.
 func TestEstimateIsNeverComplete(t *testing.T) {
@@ -362,20 +330,6 @@ func TestClaimsRecordReasonAndDowntime(t *testing.T) {
 		lost := cluster.ClaimValue{Node: "b", Arrival: cluster.Arrival{Cause: cluster.CauseTakeover, Lost: "a"}}
 		expect(lost, died.Add(4900*time.Millisecond), 4900*time.Millisecond, 10*time.Second)
 		r.end(a, b)
-	})
-}
-
-// While a version 1 node is present, claims use the version 1 format.
-func TestClaimsBesideAnOldNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		r.memory.Put(cluster.NodePath("old"), oldNode)
-		a := r.start("a", clustertest.Network{})
-		time.Sleep(5 * time.Second)
-		if text, _ := r.claimOf(rigKey(0)); text != `{"node":"a"}` {
-			t.Errorf("the claim is %s", text)
-		}
-		r.end(a)
 	})
 }
 

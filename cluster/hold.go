@@ -491,10 +491,7 @@ func (l *Loop) rewriteClaim(h *hold) {
 		return
 	}
 	h.requestPending = true
-	value := ClaimValue{Node: l.cfg.Self.ID, Origin: h.initialClaim.Origin}
-	if l.AllRead(FormArrival) {
-		value.Arrival = h.initialClaim.Arrival
-	}
+	value := ClaimValue{Node: l.cfg.Self.ID, Origin: h.initialClaim.Origin, Arrival: h.initialClaim.Arrival}
 	l.enqueue(request{
 		op: Op{
 			If: []Guard{{ClaimPath(h.key), h.epoch}}, Path: ClaimPath(h.key), Value: encodeClaim(value), Lease: on.id,
@@ -575,9 +572,7 @@ func (l *Loop) handOff(h *hold) {
 func (l *Loop) handOffValue(h *hold) ClaimValue {
 	v := ClaimValue{Node: h.move.to.id, From: l.cfg.Self.ID}
 	v.Stopped, v.Complete = h.stopTimes(l.cfg.Clock())
-	if l.AllRead(FormArrival) {
-		v.Arrival = Arrival{Since: wallClock(), Cause: h.move.cause, GapUnknown: h.gap.unknown}
-	}
+	v.Arrival = Arrival{Since: wallClock(), Cause: h.move.cause, GapUnknown: h.gap.unknown}
 	if v.Stopped != nil && v.Cause != "" && !v.GapUnknown {
 		// The history computes the stop time as Since minus Gap, so both derive from one clock reading.
 		v.Gap = Duration(max(v.Since.Sub(*v.Stopped), 0).Round(time.Millisecond))

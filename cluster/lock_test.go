@@ -282,25 +282,6 @@ func TestLockReturnsWithItsContext(t *testing.T) {
 	}
 }
 
-// A key written by drm 0.2 has no time, and its lease outlives the release.
-func TestLockHeldByAnEarlierVersion(t *testing.T) {
-	playLocks(t, func(r *lockRig) {
-		const path, shared = cluster.LocksRoot + "x/old", cluster.LeaseID(1 << 16)
-		old := r.memory.Client("old")
-		_, err := old.Grant(r.t.Context(), shared, time.Hour)
-		if err == nil {
-			_, err = old.Commit(r.t.Context(), []cluster.Op{{Path: path, Value: []byte(`{"node":"old"}`), Lease: shared}})
-		}
-		if err != nil {
-			r.t.Fatal(err)
-		}
-		r.hold(r.t.Context(), r.start("a"), "x", 0)
-		r.requireHolder(time.Minute, "x", "")
-		r.memory.Delete(path)
-		r.requireHolder(time.Second, "x", "a")
-	})
-}
-
 func TestLockIsFreeOnlyAfterTheSlack(t *testing.T) {
 	playLocks(t, func(r *lockRig) {
 		const slack = 3900 * time.Millisecond

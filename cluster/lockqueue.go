@@ -232,9 +232,8 @@ func (q *lockQueue) removeAhead(path string) {
 // awaitPreviousHolder returns when the previous holder's lease is gone. It is gone already after a release or an
 // expiry. It outlasts a key that an operator has deleted, until the holder's function has returned.
 func (q *lockQueue) awaitPreviousHolder(ctx context.Context) error {
-	var value LockValue
-	if json.Unmarshal(q.previous.Value, &value) != nil || value.Asked.IsZero() {
-		return nil // there was no holder, or it runs a version whose locks share one lease
+	if q.previous.Lease == 0 {
+		return nil // there was no holder
 	}
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, retryInterval) {
 		request, cancel := context.WithTimeout(ctx, q.timeout)

@@ -20,7 +20,6 @@ type Loop struct {
 	cfg     Config
 	claims  scan.Memo[ClaimValue]
 	stats   atomic.Pointer[Stats]
-	reads   atomic.Pointer[[]string] // storage formats that all nodes can read; nil while this node is not registered
 	queries chan func()
 
 	// The loop's inputs, in addition to the timer and the store's batches.
@@ -59,6 +58,7 @@ type termState struct {
 	duplicateSince                           Instant
 	duplicateTerm                            TermID
 	nextRevokeAt                             Instant
+	awaitedOldNode                           TermID // the last one that waitsForOldNode has reported
 
 	closingSince   Instant // when a leaving node began to stop what it can't hand off; no runner starts after that
 	leftAt         Instant // when a leaving node ended the term, until detectStuckAtExit has used it
@@ -263,10 +263,6 @@ func (l *Loop) runTurn(now Instant, inputIdle bool) {
 	if l.checkTerm(); l.end != nil {
 		return
 	}
-	l.reads.Store(l.view.reads)
-	if read := l.AllRead(FormOver); l.term.allReadOver.Swap(read) != read {
-		l.term.notifySupervisor() // don't wait for the next renewal: the process may exit before it
-	}
 	l.markDue(now)
 	l.advanceDirty(now)
 	if inputIdle {
@@ -361,7 +357,6 @@ func (l *Loop) closeTerm(batches chan Batch, unfollow context.CancelFunc) {
 	if l.end.reason == endLeaving {
 		cause, l.leftAt = ErrLeaving, l.cfg.Clock()
 	}
-	l.reads.Store(nil)
 	close(l.term.stopRenewing)
 	end := l.describeEnd()
 	l.pastTerms[l.term.id] = end
@@ -405,7 +400,7 @@ func (l *Loop) describeEnd() ownEnd {
 	if l.closingSince != 0 {
 		end.lastAliveAt = min(end.lastAliveAt, l.closingSince)
 	}
-	if l.term.allReadOver.Load() && (len(l.holds) > 0 || !l.leavingSeen()) {
+	if l.registered && (len(l.holds) > 0 || !l.leavingSeen()) {
 		end.reason = endReasons[l.end.reason]
 	}
 	return end

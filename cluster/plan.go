@@ -11,12 +11,8 @@ import (
 
 // planners lists the planner versions that this node supports. A version covers the rules in this file, including every
 // constant. Nodes agree on targets only if they use the same version, so any change that affects a target needs a new
-// one. The previous version stays, for rolling upgrades.
-var planners = []int{1, 2}
-
-// zonesSince is the first planner version that considers zones and preferences. Earlier versions treat the cluster as
-// one zone.
-const zonesSince = 2
+// one. The previous version stays for one release, for rolling upgrades.
+var planners = []int{2}
 
 // bestTarget returns the target for a resource that has just become unassigned, or nil if no candidate has capacity.
 // Preferred nodes come before all others. Among them it picks the node with the least load for its weight, then the
@@ -418,25 +414,20 @@ func (p *peer) label(name string) (string, bool) {
 func byID(a, b *peer) int { return cmp.Or(cmp.Compare(a.id, b.id), cmp.Compare(a.Term, b.Term)) }
 
 // updateMembers recomputes everything that depends on the membership: the sorted members, the planner version, the
-// common formats, the zones and each class's candidates.
+// zones and each class's candidates.
 func (v *view) updateMembers() {
 	v.members = slices.SortedFunc(maps.Values(v.nodes), byID)
 	v.version = v.commonPlanner()
-	v.reads = commonReads(v.members)
 	zones := map[string]*zone{}
 	for _, p := range v.members {
 		p.sharesPlanner, p.zone = slices.Contains(p.Planners, v.version), nil
 		if !p.acceptsWork() {
 			continue
 		}
-		name := ""
-		if v.version >= zonesSince {
-			name = p.Zone
+		if zones[p.Zone] == nil {
+			zones[p.Zone] = &zone{}
 		}
-		if zones[name] == nil {
-			zones[name] = &zone{}
-		}
-		p.zone = zones[name]
+		p.zone = zones[p.Zone]
 		p.zone.load, p.zone.weight = p.zone.load+p.load, p.zone.weight+p.Weight
 	}
 	for _, c := range v.classes {
@@ -489,9 +480,6 @@ func (v *view) findCandidates(c *class) {
 		if n == most {
 			c.preferred = append(c.preferred, p)
 		}
-	}
-	if v.version < zonesSince {
-		c.preferred = c.candidates
 	}
 }
 

@@ -450,8 +450,8 @@ var planCases = []struct {
 	{"new nodes among old ones, of two zones", func(s *planSim) (Instant, planExpectation) {
 		s.offer = func(n *Node) {
 			n.Zone = string(n.ID[1] % 2)
-			if n.ID[1] < '5' {
-				n.Planners = planners[:1]
+			if n.ID[1] >= '5' {
+				n.Planners = []int{planners[0], planners[0] + 1} // as in a release with a new planner
 			}
 		}
 		s.bootAndSettle(10, 1000)

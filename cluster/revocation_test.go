@@ -209,16 +209,14 @@ func TestWaitForRevokedRunnersEnds(t *testing.T) {
 	}
 }
 
-// Without a revocation, an earlier election delays no node that joins. Neither does the key of an older release, which
-// has no list of inherited leases.
+// Without a revocation, an earlier election delays no node that joins.
 func TestElectionDelaysNoJoiner(t *testing.T) {
 	t.Parallel()
 	for name, event := range map[string]func(*sim){
-		"nothing else":      func(*sim) {},
-		"a drain":           func(s *sim) { s.memory.Put(cluster.CordonPath("a"), drain) },
-		"a node leaves":     func(s *sim) { s.shutdown("a") },
-		"an old node joins": func(s *sim) { s.joinOld() },
-		"a worker is dead":  func(s *sim) { s.crash("a", true) },
+		"nothing else":     func(*sim) {},
+		"a drain":          func(s *sim) { s.memory.Put(cluster.CordonPath("a"), drain) },
+		"a node leaves":    func(s *sim) { s.shutdown("a") },
+		"a worker is dead": func(s *sim) { s.crash("a", true) },
 		"all is removed": func(s *sim) {
 			for key := range s.specs {
 				s.remove(key)

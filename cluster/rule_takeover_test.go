@@ -14,47 +14,25 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
-// A crashed worker's resources are taken over by overwriting its claims, with one write and one event each. While an
-// older node is present, the supervisor revokes the leases instead, and the claims are recreated.
+// A crashed worker's resources are taken over by overwriting its claims, with one write and one event each.
 func TestClaimsOfACrashedNodeAreRewritten(t *testing.T) {
-	for _, old := range []bool{false, true} {
-		play(t, func(s *sim) {
-			s.putAll(20)
-			s.start("a")
-			s.start("b")
-			if old {
-				s.joinOld()
-			}
-			s.settle(5 * time.Second)
-			time.Sleep(5 * time.Second) // until half of the resources have moved
-			held := s.claimsOf("a")
-			s.require(len(held) > 5, "a holds %d", len(held))
-			s.crash("a", true)
-			took := s.settle(2 * time.Second)
-			for _, before := range held {
-				now, _ := s.memory.Get(before.Path)
-				s.require(now.Rev > before.Rev, "%s was not taken over", before.Path)
-				s.require((now.Created == before.Created) == !old, "%s was created at %d and %d; a live node is of an old version: %t",
-					before.Path, before.Created, now.Created, old)
-			}
-			t.Logf("all run again after %v", took)
-		})
-	}
-}
-
-// joinOld registers a version 1 node that runs nothing.
-func (s *sim) joinOld() {
-	on := cluster.TermID(1).Lease(0)
-	store := s.memory.Client("old")
-	_, err := store.Grant(s.t.Context(), on, time.Hour)
-	op := cluster.Op{
-		Path: cluster.NodePath("old"), Lease: on,
-		Value: []byte(`{"term":1,"planners":[1,2],"kinds":["y"],"weight":1,"ttl":"8s","intake":{"lease":"10001","quota":1}}`),
-	}
-	if err == nil {
-		_, err = store.Commit(s.t.Context(), []cluster.Op{op})
-	}
-	s.require(err == nil, "an old node can't join: %v", err)
+	play(t, func(s *sim) {
+		s.putAll(20)
+		s.start("a")
+		s.start("b")
+		s.settle(5 * time.Second)
+		time.Sleep(5 * time.Second) // until half of the resources have moved
+		held := s.claimsOf("a")
+		s.require(len(held) > 5, "a holds %d", len(held))
+		s.crash("a", true)
+		took := s.settle(2 * time.Second)
+		for _, before := range held {
+			now, _ := s.memory.Get(before.Path)
+			s.require(now.Rev > before.Rev, "%s was not taken over", before.Path)
+			s.require(now.Created == before.Created, "%s was created at %d, and again at %d", before.Path, before.Created, now.Created)
+		}
+		t.Logf("all run again after %v", took)
+	})
 }
 
 // claimsOf returns the claims on the leases of a node's current term.

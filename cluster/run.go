@@ -58,15 +58,9 @@ type Claim struct {
 	// Past is the last condition of the previous run, on any node, if that had an error; otherwise it is nil. A runner
 	// with its own backoff should continue from it, so that a move doesn't reset the backoff.
 	Past *Condition
-	// AllRead is the node's Loop.AllRead. Call MayWrite instead, which also works if AllRead is nil.
-	AllRead func(form string) bool
 	// Report sets the resource's current condition. It may be called at any time from any goroutine and doesn't block.
 	Report func(Condition)
 }
-
-// MayWrite reports whether every live node can read the given storage format, so that it is safe to write for the next
-// holder.
-func (c *Claim) MayWrite(form string) bool { return c.AllRead != nil && c.AllRead(form) }
 
 // Condition is the state of a held resource, as reported by its runner.
 type Condition struct {
@@ -241,7 +235,6 @@ func (l *Loop) startRun(h *hold, now Instant) {
 	claim := Claim{
 		Key: h.key, Spec: h.spec, SpecRev: h.specRev, Epoch: h.epoch, Node: l.cfg.Self.ID, Held: &r.held,
 		Change: h.nextRunChange(), LastRun: h.lastRun(now), Past: h.retry.lastCondition, Report: r.reporter(runner),
-		AllRead: l.AllRead,
 	}
 	if h.complete != nil {
 		claim.Complete = *h.complete
@@ -416,8 +409,6 @@ func RunsPath(node string) string { return RunsRoot + node }
 const (
 	// RunsRoot is the prefix of every RunsPath.
 	RunsRoot = "runs/"
-	// FormRuns names the storage format of Runs.
-	FormRuns = "runs/1"
 	// maxOpened limits the entries in one Runs record, so that it fits into a request.
 	maxOpened = 4000
 )
@@ -471,10 +462,6 @@ func (l *Loop) publishOpened(now Instant) {
 		return
 	}
 	l.openedSentAt = now
-	if !l.AllRead(FormRuns) {
-		l.opened = nil
-		return
-	}
 	batch := l.opened[:min(len(l.opened), maxOpened)]
 	text, err := json.Marshal(Runs{batch})
 	if err != nil {

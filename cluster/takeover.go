@@ -218,7 +218,7 @@ type peerMonitor struct {
 // are lost together are detected in turn.
 func (l *Loop) monitorPeer(now Instant) {
 	m, p := &l.monitor, l.view.peerToMonitor(l.cfg.Self.ID)
-	if m.busy || p == nil || !l.AllRead(FormOver) {
+	if m.busy || p == nil {
 		return
 	}
 	if m.term != p.Term {

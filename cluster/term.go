@@ -40,12 +40,11 @@ type term struct {
 	// or node key, and a lease without a runner is a waiter's.
 	lockPath *atomic.Pointer[string]
 
-	leases      atomic.Pointer[[]*lease] // copy-on-write, written by the loop; leases[0] is the node lease
-	index       map[LeaseID]*lease       // the same leases by id; owned by the loop
-	reserved    atomic.Int32             // count of lease numbers allocated
-	turnedAt    atomic.Int64             // Instant of the loop's last turn
-	freshAt     atomic.Int64             // Instant of the last linearizable read; a node's view is complete up to it
-	allReadOver atomic.Bool              // every live node can read FormOver
+	leases   atomic.Pointer[[]*lease] // copy-on-write, written by the loop; leases[0] is the node lease
+	index    map[LeaseID]*lease       // the same leases by id; owned by the loop
+	reserved atomic.Int32             // count of lease numbers allocated
+	turnedAt atomic.Int64             // Instant of the loop's last turn
+	freshAt  atomic.Int64             // Instant of the last linearizable read; a node's view is complete up to it
 
 	brake      limit.Brake    // set by the watchdog; runners find it in values
 	conditions conditionCache // shared by the term's runs
@@ -446,6 +445,9 @@ func (l *Loop) register(now Instant) {
 		l.checkDuplicateID(p, now)
 		return
 	}
+	if l.waitsForOldNode() {
+		return
+	}
 	l.registering = true
 	term, stale := l.term, l.view.findStaleLeases(l.cfg.Self.ID)
 	ctx, cancel := context.WithTimeout(term.ctx, term.timing.ttl)
@@ -494,7 +496,7 @@ func (l *Loop) createKey(intake *lease, err error) {
 		self.StopBudget = Duration(l.cfg.StopBudget)
 	}
 	self.Planners = planners
-	self.Reads = append([]string{FormArrival, FormOver, FormRuns}, l.cfg.Reads...)
+	self.Reads = Formats
 	self.Intake = Intake{Lease: intake.id, Quota: l.cfg.ClaimsPerLease}
 	self.Kinds = slices.Sorted(maps.Keys(l.cfg.Runners))
 	path := NodePath(self.ID)

@@ -455,7 +455,7 @@ func (l *Loop) sharingNodes(h *hold, now Instant) (nodes []string, known bool) {
 	return nodes, true
 }
 
-// readFailures reads the signatures of all other nodes. A node of an earlier version publishes none.
+// readFailures reads the signatures of all other nodes.
 func (l *Loop) readFailures(now Instant) {
 	f := &l.failures
 	f.others, f.readAt = map[string][]signature{}, now

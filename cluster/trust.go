@@ -323,7 +323,7 @@ type Guarded struct {
 	Live     []Span  // the lease numbers that may have keys, node lease first; may include a few that have none
 	Deadline Instant // the earliest trust deadline; 0: nothing is held
 	Renewed  Instant // when the last acknowledged renewal of the node lease was sent; 0: there is no such lease
-	Node     string  // the node whose key EndTerm should mark as over; "": revoke the leases instead
+	Node     string  // the node whose key EndTerm should mark as over; "" for a Locker, which has no such key
 }
 
 // Span is an inclusive range of lease numbers.
@@ -353,7 +353,7 @@ func (t *term) notifySupervisor() {
 	t.reportMu.Lock()
 	defer t.reportMu.Unlock()
 	g := Guarded{Term: t.id, Named: int(t.reserved.Load())}
-	if t.allReadOver.Load() {
+	if t.lockPath == nil {
 		g.Node = t.cfg.Self.ID
 	}
 	numbers := make([]int, 0, len(t.all()))

@@ -33,7 +33,6 @@ type view struct {
 	classes        map[string]*class
 	planners       []int           // planner versions that this node supports
 	version        int             // the planner version in use
-	reads          *[]string       // storage formats that every present node can read; copy-on-write
 	leases         map[LeaseID]int // number of claims on each lease
 	claimsByOrigin map[uint16]int  // number of claims that name each origin, by its marker
 	kinds          map[string]*internedKind
@@ -183,7 +182,6 @@ func newView(self string) *view {
 		self:           self,
 		planners:       planners,
 		version:        slices.Max(planners),
-		reads:          new([]string),
 		slots:          map[Key]*slot{},
 		nodes:          map[string]*peer{},
 		terms:          map[TermID]*peer{},

@@ -24,7 +24,7 @@ func (d *testCLI) putKeys(keys ...string) {
 // putNode registers a node of the kinds below prefix.
 func (d *testCLI) putNode(prefix string, kinds ...string) {
 	d.t.Helper()
-	value := `{"kinds":["` + strings.Join(kinds, `","`) + `"],"weight":100,"planners":[1],"ttl":"8s","term":1}`
+	value := `{"kinds":["` + strings.Join(kinds, `","`) + `"],"weight":100,"planners":[2],"reads":["trigger/1"],"ttl":"8s","term":1}`
 	if _, err := d.etcd.Put(d.t.Context(), prefix+"nodes/a", value); err != nil {
 		d.t.Fatal(err)
 	}

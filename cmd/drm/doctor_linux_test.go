@@ -129,7 +129,7 @@ func TestDoctorOfKeys(t *testing.T) {
 		t.Errorf("code %d; want 2", code)
 	}
 	for id, more := range map[string]string{"old": `"version":"v1","term":1`, "new": `"version":"v2","term":2`, "gone": `"term":3`} {
-		value := `{"kinds":["websocket"],"weight":100,"planners":[1],"ttl":"8s","address":"127.0.0.1:1",` + more + `}`
+		value := `{"kinds":["websocket"],"weight":100,"planners":[2],"reads":["trigger/1"],"ttl":"8s","address":"127.0.0.1:1",` + more + `}`
 		if _, err := client.Put(t.Context(), "/drm/nodes/"+id, value); err != nil {
 			t.Fatal(err)
 		}
@@ -140,6 +140,11 @@ func TestDoctorOfKeys(t *testing.T) {
 	_, of = callDoctor(t, env)
 	expectFinding(t, of("versions"), diagnose.Warning, `"v1" on old`)
 	expectFinding(t, of("nodes"), diagnose.Warning, "down: gone")
+	if _, err := client.Put(t.Context(), "/drm/nodes/late", `{"weight":100,"planners":[1,2],"reads":["restart/2"],"term":4}`); err != nil {
+		t.Fatal(err)
+	}
+	_, of = callDoctor(t, env)
+	expectFinding(t, of("versions"), diagnose.Critical, "node late runs drm 0.6 or older; upgrade it to 0.7 first, or stop it")
 }
 
 // The TTL check accounts for the measured renewal latency.
@@ -149,7 +154,7 @@ func TestDoctorOfTTL(t *testing.T) {
 	etcd := etcdtest.Start(t)
 	client := etcdtest.Client(t, etcd.Endpoints())
 	node := func(timing string) {
-		value := `{"kinds":["websocket"],"weight":100,"planners":[1],"term":1,"address":"127.0.0.1:1",` + timing + `}`
+		value := `{"kinds":["websocket"],"weight":100,"planners":[2],"reads":["trigger/1"],"term":1,"address":"127.0.0.1:1",` + timing + `}`
 		if _, err := client.Put(t.Context(), "/drm/nodes/a", value); err != nil {
 			t.Fatal(err)
 		}

@@ -146,11 +146,3 @@ func (t *timeFlag) time() time.Time {
 	at, _ := times.Parse(t.text)
 	return at
 }
-
-// formatParam returns the flag as a query parameter. Days become hours, which nodes of older releases understand.
-func (t *timeFlag) formatParam() string {
-	if ago, err := times.ParseDuration(t.text); err == nil {
-		return ago.String()
-	}
-	return t.text
-}

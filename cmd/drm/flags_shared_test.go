@@ -68,8 +68,8 @@ func TestSharedFlags(t *testing.T) {
 
 func TestTimeFlag(t *testing.T) {
 	v := &deliveriesCommand{}
-	if err := v.since.Set("2d"); err != nil || v.since.formatParam() != "48h0m0s" || time.Since(v.startTime()) < 48*time.Hour || v.startTime().IsZero() {
-		t.Errorf("2d is %v, and is sent as %s: %v", v.startTime(), v.since.formatParam(), err)
+	if err := v.since.Set("2d"); err != nil || time.Since(v.startTime()) < 48*time.Hour || v.startTime().IsZero() {
+		t.Errorf("2d is %v: %v", v.startTime(), err)
 	}
 	if err := v.since.Set("0"); err != nil || !v.startTime().IsZero() {
 		t.Errorf("drm deliveries --since 0 starts at %v, want everything: %v", v.startTime(), err)

@@ -95,12 +95,12 @@ func TestGetOfAnUnknownKind(t *testing.T) {
 	}{
 		{func() {}, "webhook", exitOK, "no resources found"},
 		{func() {}, "webhok", exitError, "unknown kind webhok: no node runs it, and no such resources exist; did you mean webhook?"},
-		{func() { put("nodes/a", `{"kinds":["ticker"],"weight":100,"planners":[1],"term":7}`) }, "webhook", exitError, "unknown kind webhook"},
+		{func() { put("nodes/a", `{"kinds":["ticker"],"weight":100,"planners":[2],"term":7}`) }, "webhook", exitError, "unknown kind webhook"},
 		{func() {}, "tickr", exitError, "did you mean ticker?"},
 		{func() {}, "nodes", exitError, "; to list the nodes, use drm nodes\n"},
 		{func() {}, "node/a", exitError, "; to list the nodes, use drm nodes\n"},
 		{func() {}, "resources", exitError, "; to list all resources, use drm get without an argument\n"},
-		{func() { put("nodes/b", `{"kinds":["resources"],"weight":100,"planners":[1],"term":8}`) }, "resources", exitOK, "no resources found"},
+		{func() { put("nodes/b", `{"kinds":["resources"],"weight":100,"planners":[2],"term":8}`) }, "resources", exitOK, "no resources found"},
 		{func() { put("resources/nodes/a", `{}`) }, "nodes", exitOK, "nodes/a"},
 		{func() { put("resources/webhok/a", `{}`) }, "webhok", exitOK, "webhok/a"},
 	} {

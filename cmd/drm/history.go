@@ -46,7 +46,7 @@ func newHistory(p process) *cobra.Command {
 		Example: "  drm history --since 10m\n  drm history websocket/trades\n  drm history --node ams-1 -f",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			o.query = url.Values{"since": {since.formatParam()}, "node": {node}, "moves": {"0"}}
+			o.query = url.Values{"since": {since.text}, "node": {node}, "moves": {"0"}}
 			entry := ""
 			if len(args) == 1 {
 				if _, err := strconv.ParseInt(args[0], 10, 64); err == nil {
@@ -204,7 +204,7 @@ func formatFlows(e history.Entry) string {
 	}
 	switch {
 	case len(to) == 0:
-		return strconv.Itoa(cmp.Or(e.Outcome.Stayed, e.Count)) // an older node reports no outcome
+		return strconv.Itoa(e.Outcome.Stayed)
 	case e.Node != "" || slices.Equal(from, slices.Repeat([]string{"nowhere"}, len(from))):
 		return fmt.Sprintf("%d → %s", e.Count, summarizeNodes(to))
 	}

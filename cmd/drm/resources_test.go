@@ -32,7 +32,7 @@ func TestPutPauseRemove(t *testing.T) {
 func TestPutWarnsOfAKindThatNoNodeRuns(t *testing.T) {
 	t.Parallel()
 	d := newTestCLI(t)
-	d.put("nodes/a", `{"kinds":["ticker"],"weight":100,"planners":[1],"term":7}`)
+	d.put("nodes/a", `{"kinds":["ticker"],"weight":100,"planners":[2],"term":7}`)
 	for name, want := range map[string]string{
 		"ticker/a": "",
 		"tickr/a":  "drm: tickr/a will not run until a node runs the kind tickr; did you mean ticker?\n",

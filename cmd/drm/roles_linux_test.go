@@ -157,7 +157,6 @@ func TestMissingPermissionIsNamed(t *testing.T) {
 func TestRestrictedPublishers(t *testing.T) {
 	t.Parallel()
 	e := newAuthEtcd(t)
-	e.as("root").put("nodes/a", `{"reads":["event/2"]}`)
 	e.as("root").expectRun("", exitOK, "", "publish", "other", "--data=1")
 	leases := func() []clientv3.LeaseStatus {
 		answer, err := e.root.Leases(t.Context())
@@ -178,7 +177,7 @@ func TestRestrictedPublishers(t *testing.T) {
 		{"readwrite /drm/topics/"},
 		{"readwrite /drm/topics/orders/"},
 		{"readwrite /drm/topics/", "read /drm/"},
-		{"readwrite /drm/topics/", "read /drm/nodes/", "readwrite /drm/taken/"},
+		{"readwrite /drm/topics/", "readwrite /drm/taken/"},
 	}
 	for i, permissions := range roles {
 		role := fmt.Sprint("role", i)

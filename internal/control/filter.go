@@ -38,7 +38,7 @@ var stateGroups = map[string]func(*Resource) bool{
 	},
 }
 
-// stateSynonyms maps words of earlier releases to the phases that they stand for.
+// stateSynonyms maps other words of the manual to the phases that they stand for.
 var stateSynonyms = map[string]string{StateHeld: "running", "well": "running", "trouble": "troubled"}
 
 // hasInvalidSpec reports whether the newest spec of r was rejected, or its spec or key can't be read. It covers what the

@@ -59,7 +59,7 @@ func (l Lock) hasContender(node string) bool {
 type Contender struct {
 	Node  string    `json:"node"`
 	Epoch int64     `json:"epoch,string"`
-	Asked time.Time `json:"asked,omitzero"` // when it queued; older versions don't record that
+	Asked time.Time `json:"asked,omitzero"` // when it queued
 }
 
 // Locks returns all locks that are held, in the order of their names.

@@ -83,7 +83,7 @@ func (s testEtcd) addNode(id string, term cluster.TermID, leaving bool, claims .
 			s.Fatal(err)
 		}
 	}
-	s.put(cluster.NodePath(id), cluster.Node{Term: term, Planners: []int{1}, Kinds: []string{"websocket"}, Weight: 100, Leaving: leaving}, term, 0)
+	s.put(cluster.NodePath(id), cluster.Node{Term: term, Planners: []int{2}, Kinds: []string{"websocket"}, Weight: 100, Leaving: leaving}, term, 0)
 	for _, path := range claims {
 		s.put(path, cluster.ClaimValue{Node: id}, term, 1)
 	}

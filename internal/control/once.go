@@ -41,7 +41,7 @@ func (c Call) isNear(t time.Time) bool {
 // OnceState is what the store has about the earlier calls of a job.
 //
 // The history in Record has the time of each call that was chosen. Marker has that of the newest, also before it is in
-// the history. Marker is on a lease of one period, because older versions run whenever it is missing.
+// the history. Marker is on a lease of one period, which measures the period while clocks disagree.
 type OnceState struct {
 	Marker cluster.Record // its Rev is 0 if it is missing
 	Record *ScheduleRecord

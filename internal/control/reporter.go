@@ -12,8 +12,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/doubt"
 )
 
-// ReportRoot is the prefix of the states that handlers have reported, one key for each resource. They are not in
-// status/, because older versions treat every key there as trouble.
+// ReportRoot is the prefix of the states that handlers have reported, one key for each resource.
 const ReportRoot = "status-reports/"
 
 // report is the value of a key below ReportRoot. It counts only while the claim is at Epoch.

@@ -152,9 +152,6 @@ func (r *Resource) markUnheld(storeError func() error) {
 // applyClaim sets Claim, Since and From from the resource's current claim.
 func (r *Resource) applyClaim(claim cluster.ClaimValue) {
 	r.Claim, r.Since, r.From = &claim, claim.Since, cmp.Or(claim.From, claim.Lost)
-	if r.Since.IsZero() && claim.Stopped != nil { // an older version wrote the claim
-		r.Since = *claim.Stopped
-	}
 }
 
 // statusApplies reports whether Status describes the resource as it is now. An earlier holder's status does if it ends

@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -92,12 +91,6 @@ func (c *Client) RetryAll(ctx context.Context, kind string) (retried []Retry, er
 	return retried, nil
 }
 
-// The format names by which a node announces that it supports restart requests.
-const (
-	FormRestart     = "restart/1" // for a resource that runs
-	FormRestartDone = "restart/2" // for a resource that is done
-)
-
 const (
 	// RestartTimeout is how long a run may take to stop, unless it reports StateStopping. It is below the HTTP server's
 	// write timeout.
@@ -157,25 +150,7 @@ func (c *Client) checkRestartable(ctx context.Context, r *Resource) error {
 	case r.RecordedState == stateInvalid:
 		return refuse("its newest spec is invalid: " + r.Error)
 	}
-	form := FormRestart
-	if r.Phase == Done {
-		form = FormRestartDone
-	}
-	isOlder, err := c.lacksForm(ctx, r.Holder, form)
-	if isOlder {
-		return refuse("node " + r.Holder + " runs an older version; use drm pause and drm resume")
-	}
-	return err
-}
-
-// lacksForm reports whether the node with the given ID is live, and doesn't announce a format.
-func (c *Client) lacksForm(ctx context.Context, id, form string) (bool, error) {
-	found, err := c.readPaths(ctx, cluster.NodePath(id))
-	if err != nil {
-		return false, fmt.Errorf("read node %s: %w", id, err)
-	}
-	var node cluster.Node
-	return json.Unmarshal(found[0].Value, &node) == nil && !slices.Contains(node.Reads, form), nil
+	return nil
 }
 
 // requestRestart writes a restart request and waits until the claim is newer than that of before. The request affects

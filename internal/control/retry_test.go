@@ -12,38 +12,24 @@ import (
 )
 
 func TestRestartThatDoesNotHappen(t *testing.T) {
-	for name, test := range map[string]struct {
-		reads, status, want string
-		refused             bool
-	}{
-		"an older holder": {reads: "claim/2", want: "older version", refused: true},
-		"a finished job":  {reads: FormRestart, status: `{"node":"b","state":"done","spec_revision":2}`, want: "older version", refused: true},
-		"a frozen holder": {reads: FormRestart, want: "may still happen"},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			store := newMemoryStore()
-			store.memory.Put(cluster.ResourcePath(keyA), `{}`)
-			store.memory.Put(cluster.NodePath("b"), `{"reads":["`+test.reads+`"]}`)
-			store.memory.Put(cluster.ClaimPath(keyA), `{"node":"b"}`)
-			if test.status != "" {
-				store.memory.Put(cluster.StatusPath(keyA), test.status)
-			}
-			_, err := New(Config{Store: store}).Restart(t.Context(), keyA)
-			if err == nil || !strings.Contains(err.Error(), test.want) || errors.Is(err, ErrNotRestartable) != test.refused {
-				t.Errorf("%s: got %v, want %q", name, err, test.want)
-			}
-			if request := store.value(cluster.AskPath(keyA, "restart")); request != "" {
-				t.Errorf("%s: the request %s is left", name, request)
-			}
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		store := newMemoryStore()
+		store.memory.Put(cluster.ResourcePath(keyA), `{}`)
+		store.memory.Put(cluster.ClaimPath(keyA), `{"node":"b"}`)
+		_, err := New(Config{Store: store}).Restart(t.Context(), keyA)
+		if err == nil || !strings.Contains(err.Error(), "may still happen") || errors.Is(err, ErrNotRestartable) {
+			t.Errorf("with a frozen holder: got %v, want that the restart may still happen", err)
+		}
+		if request := store.value(cluster.AskPath(keyA, "restart")); request != "" {
+			t.Errorf("the request %s is left", request)
+		}
+	})
 }
 
 func TestRestartWaitsOutAGracePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := newMemoryStore()
 		store.memory.Put(cluster.ResourcePath(keyA), `{}`)
-		store.memory.Put(cluster.NodePath("b"), `{"reads":["`+FormRestart+`"]}`)
 		claim := func() int64 { return store.memory.Put(cluster.ClaimPath(keyA), `{"node":"b"}`) }
 		store.memory.Put(ReportRoot+keyA.String(), fmt.Sprintf(`{"epoch":%d,"state":%q}`, claim(), StateStopping))
 		defer time.AfterFunc(2*RestartTimeout, func() { claim() }).Stop()
@@ -58,7 +44,6 @@ func TestMoveDoesNotConfirmTheRestartOfAFinishedJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := newMemoryStore()
 		rev := store.memory.Put(cluster.ResourcePath(keyA), `{}`)
-		store.memory.Put(cluster.NodePath("b"), `{"reads":["`+FormRestartDone+`"]}`)
 		store.memory.Put(cluster.ClaimPath(keyA), `{"node":"b"}`)
 		store.memory.Put(cluster.StatusPath(keyA), fmt.Sprintf(`{"node":"b","state":"done","spec_revision":%d}`, rev))
 		defer time.AfterFunc(time.Second, func() { store.memory.Put(cluster.ClaimPath(keyA), `{"node":"c"}`) }).Stop()

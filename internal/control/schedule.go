@@ -101,11 +101,11 @@ func (c *Client) UpdateSchedule(ctx context.Context, name string, epoch int64, c
 			return nil, err
 		}
 		op := cluster.Op{If: []cluster.Guard{{Path: SchedulePath(name), Rev: s.Rev}}, Path: SchedulePath(name)}
-		before, _ := s.encode() // a record that can't be encoded differs from every other
+		before, _ := json.Marshal(s) // a record that can't be encoded differs from every other
 		if err := change(s, processes); err != nil {
 			return nil, err
 		}
-		if op.Value, err = s.encode(); err != nil || bytes.Equal(op.Value, before) {
+		if op.Value, err = json.Marshal(s); err != nil || bytes.Equal(op.Value, before) {
 			return s, err
 		}
 		if epoch != 0 {
@@ -120,7 +120,7 @@ func (c *Client) UpdateSchedule(ctx context.Context, name string, epoch int64, c
 			return nil, fmt.Errorf("write schedule %s: %w", name, err)
 		}
 		if answer.Results[0].Done {
-			s.Rev, s.Older = answer.Rev, false
+			s.Rev = answer.Rev
 			return s, nil
 		}
 	}

@@ -67,8 +67,8 @@ func (r Run) HasFailed() bool { return r.Result == RunFailed || r.Result == RunI
 // Outcome returns the result, followed by the error if there is one.
 func (r Run) Outcome() string { return strings.TrimSuffix(string(r.Result)+": "+r.Error, ": ") }
 
-// LastRun is the part of a schedule's record that every version reads. Before the first run, Due is the time of the
-// first start.
+// LastRun is a schedule's newest run, as drm get locks shows it, and the value of a marker of --once-in. Before the
+// first run, Due is the time of the first start.
 type LastRun struct {
 	Expression string `json:"expression"`
 	Run
@@ -91,9 +91,6 @@ type ScheduleRecord struct {
 	MarkerLease int64 `json:"marker_lease,string,omitempty"`
 
 	Rev int64 `json:"-"` // 0 if the record is missing
-	// Older means that an older version wrote the record. Its processes don't announce themselves, and it fails to
-	// record the result of a run if the record changes meanwhile.
-	Older bool `json:"-"`
 }
 
 // storedSchedule is the JSON of a ScheduleRecord. Older versions read and write only Expression and Run.
@@ -113,17 +110,13 @@ func decodeSchedule(r cluster.Record) *ScheduleRecord {
 		s.Rev = r.Rev
 	}
 	if s.Since.IsZero() && !stored.Due.IsZero() {
-		s.Older, s.Since = true, stored.Due
+		s.Since = stored.Due
 		if stored.Result != "" {
 			s.addEntry(stored.Run)
 			s.countResult(stored.Run)
 		}
 	}
 	return s
-}
-
-func (s *ScheduleRecord) encode() ([]byte, error) {
-	return json.Marshal(storedSchedule{*s, s.lastRun().Run})
 }
 
 // lastRun returns the run in progress, or else the newest entry.

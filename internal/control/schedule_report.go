@@ -140,7 +140,7 @@ func (c *Client) reportSchedules(ctx context.Context, only string) ([]Schedule, 
 		if err != nil {
 			return nil, err
 		}
-		reports = append(reports, c.reportSchedule(name, record, processes[name], known && !record.Older))
+		reports = append(reports, c.reportSchedule(name, record, processes[name], known))
 	}
 	return reports, nil
 }

@@ -2,8 +2,6 @@ package control
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -63,8 +61,8 @@ func TestScheduleProblems(t *testing.T) {
 		"trigger overdue":          {hourly + `"triggered_at":"2000-01-01T00:00:00Z","runs":[` + ok + `]}`, process, 2, "troubled [overdue]"},
 		"no process":               {hourly + `"runs":[` + ok + `]}`, "", 0, "troubled [no_process]"},
 		"paused":                   {hourly + `"paused":true,"runs":[` + failed + `]}`, "", 600, "paused []"},
-		"older version":            {`{"expression":"@hourly","due":"2000-01-01T00:00:00Z","result":"succeeded"}`, "", 0, "scheduled []"},
-		"older version, overdue":   {`{"expression":"@hourly","due":"1999-12-31T00:00:00Z","result":"failed"}`, "", 0, "troubled [failed overdue]"},
+		"of 0.3":                   {`{"expression":"@hourly","due":"2000-01-01T00:00:00Z","result":"succeeded"}`, process, 0, "scheduled []"},
+		"of 0.3, overdue":          {`{"expression":"@hourly","due":"1999-12-31T00:00:00Z","result":"failed"}`, process, 0, "troubled [failed overdue]"},
 		"once-in":                  {`{"expression":"once in 1h0m0s","since":"1999-01-01T00:00:00Z","runs":[` + ok + `]}`, "", 600, "scheduled []"},
 		"once-in, hanging": {
 			`{"expression":"once in 1h0m0s","since":"1999-01-01T00:00:00Z","runs":[{"first":"2000-01-01T01:00:00Z","result":"skipped"},` + running + `]}`,
@@ -118,23 +116,18 @@ func TestHistoryKeepsTheLastFailure(t *testing.T) {
 	}
 }
 
-// An older version reads only the top-level fields, and may run every time after due.
-func TestOlderVersionsReadTheRecord(t *testing.T) {
+// The record of release 0.3 has only the last run. An update keeps that run, as the first entry of the history.
+func TestUpdateKeepsTheRunOfAnOldRecord(t *testing.T) {
 	playSchedules(t, func(t *testing.T, client *Client, memory *clustertest.Memory) {
-		const old = `{"expression":"@hourly","due":"1999-12-31T23:00:00Z","node":"a","epoch":"7","result":"failed","error":"full","ended":"1999-12-31T23:01:00Z"}`
-		memory.Put("schedules/x", old)
+		const run = `"due":"1999-12-31T23:00:00Z","node":"a","epoch":"7","result":"failed","error":"full","ended":"1999-12-31T23:01:00Z"`
+		memory.Put("schedules/x", `{"expression":"@hourly",`+run+`}`)
 		_, err := client.UpdateSchedule(t.Context(), "x", 0, func(s *ScheduleRecord, _ []Process) error {
-			s.TriggeredAt = time.Now()
+			s.Paused = true
 			return nil
 		})
-		type oldRecord struct{ Expression, Due, Node, Epoch, Result, Error, Ended string }
-		var before, after oldRecord
-		stored, _ := memory.Get("schedules/x")
-		if err := errors.Join(err, json.Unmarshal([]byte(old), &before), json.Unmarshal(stored.Value, &after)); err != nil {
-			t.Fatal(err)
-		}
-		if after != before || string(stored.Value) == old {
-			t.Errorf("the record has become %s; want more fields, and the old ones as in %s", stored.Value, old)
+		const want = `{"expression":"@hourly","since":"1999-12-31T23:00:00Z","runs":[{` + run + `}],"paused":true,"failures":1}`
+		if stored, _ := memory.Get("schedules/x"); err != nil || string(stored.Value) != want {
+			t.Errorf("the record has become %s (%v), want %s", stored.Value, err, want)
 		}
 	})
 }

@@ -8,12 +8,8 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-const (
-	// TriggerName is the name of the request for a poll. It has one key, so that any number of them cause one poll.
-	TriggerName = "trigger"
-	// FormTrigger is the format name by which a node announces that it follows that request.
-	FormTrigger = "trigger/1"
-)
+// TriggerName is the name of the request for a poll. It has one key, so that any number of them cause one poll.
+const TriggerName = "trigger"
 
 // ErrNotTriggerable means that a resource would not poll.
 var ErrNotTriggerable = errors.New("can't be triggered")
@@ -33,12 +29,6 @@ func (c *Client) Trigger(ctx context.Context, key cluster.Key) (Resource, error)
 		return r, refuse("only the kinds http_poll and source poll")
 	case isPaused(spec.Value):
 		return r, refuse("it is paused; see drm resume")
-	}
-	switch isOlder, err := c.lacksForm(ctx, r.Holder, FormTrigger); {
-	case err != nil:
-		return r, err
-	case isOlder:
-		return r, refuse("node " + r.Holder + " runs an older version")
 	}
 	_, err = c.commitWrites(ctx, cluster.Op{Path: cluster.AskPath(key, TriggerName), Value: []byte(`{"do":"trigger"}`)})
 	return r, err

@@ -10,19 +10,17 @@ import (
 )
 
 func TestTrigger(t *testing.T) {
-	for name, test := range map[string]struct{ kind, spec, reads, refusal string }{
-		"held":            {"http_poll", `{}`, FormTrigger, ""},
+	for name, test := range map[string]struct{ kind, spec, claim, refusal string }{
+		"held":            {"http_poll", `{}`, `{"node":"b"}`, ""},
 		"between holders": {"source", `{}`, "", ""},
-		"a holder of 0.6": {"http_poll", `{}`, FormRestartDone, "older version"},
 		"paused":          {"http_poll", `{"paused": true}`, "", "drm resume"},
-		"a websocket":     {"websocket", `{}`, FormTrigger, "only the kinds"},
+		"a websocket":     {"websocket", `{}`, `{"node":"b"}`, "only the kinds"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			store, key := newMemoryStore(), cluster.Key{Kind: test.kind, ID: "a"}
 			store.memory.Put(cluster.ResourcePath(key), test.spec)
-			if test.reads != "" {
-				store.memory.Put(cluster.NodePath("b"), `{"reads":["`+test.reads+`"]}`)
-				store.memory.Put(cluster.ClaimPath(key), `{"node":"b"}`)
+			if test.claim != "" {
+				store.memory.Put(cluster.ClaimPath(key), test.claim)
 			}
 			_, err := New(Config{Store: store}).Trigger(t.Context(), key)
 			isRefused := errors.Is(err, ErrNotTriggerable) && strings.Contains(err.Error(), test.refusal)

@@ -164,8 +164,7 @@ func isEnvelope(members map[string]json.RawMessage) bool {
 	return true
 }
 
-// memberDRM is the member in which drm stores its own metadata. It is not a valid extension name, and older nodes
-// ignore it because it is an object.
+// memberDRM is the member in which drm stores its own metadata. It is not a valid extension name.
 const memberDRM = "_drm"
 
 // drmMetadata is the value of memberDRM.

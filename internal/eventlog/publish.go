@@ -6,14 +6,12 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base32"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -32,18 +30,18 @@ type publisherStore interface {
 
 // Publisher writes events to the store. It is safe for concurrent use.
 type Publisher struct {
-	store   publisherStore
-	leases  *leasePool   // nil in memory
-	formats *formatCache // nil in memory
+	store  publisherStore
+	leases *leasePool // nil in memory
+
+	trimmed, mayReadIDs recentAnswer
 }
 
 // NewPublisher returns a Publisher. It needs neither Run nor Close.
 func NewPublisher(store *lease.Store) *Publisher {
-	return &Publisher{store: store, leases: newLeasePool(store), formats: &formatCache{store: store}}
+	return &Publisher{store: store, leases: newLeasePool(store)}
 }
 
-// NewMemoryPublisher returns a Publisher for the store of drmtest. Its events never expire, and always have the format
-// Form, because no older node can join.
+// NewMemoryPublisher returns a Publisher for the store of drmtest. Its events never expire.
 func NewMemoryPublisher(store publisherStore) *Publisher { return &Publisher{store: store} }
 
 const (
@@ -61,14 +59,13 @@ const (
 func (p *Publisher) Publish(ctx context.Context, es []events.Event) []events.Receipt {
 	receipts := make([]events.Receipt, len(es))
 	drafts := make([]*draft, 0, len(es))
-	useNewFormat := p.formats == nil || p.formats.allSupport(ctx)
 	for i, e := range es {
-		d, err := newDraft(e, &receipts[i], useNewFormat)
+		d, err := newDraft(e, &receipts[i], e.OwnID != "" && p.canCheckIDs(ctx))
 		if err != nil {
 			receipts[i].Err = err
 			continue
 		}
-		if useNewFormat && IsAdmitted(ctx) {
+		if IsAdmitted(ctx) {
 			d.value = markAdmitted(d.value)
 		}
 		drafts = append(drafts, d)
@@ -211,9 +208,8 @@ func ClaimOn(path string) string {
 }
 
 // newDraft validates and encodes e, and generates its ID and time if it has none. The result of publishing goes to r.
-// Without useNewFormat, it omits what older nodes can't read; see Form.
-func newDraft(e events.Event, r *events.Receipt, useNewFormat bool) (*draft, error) {
-	hasOwnID := useNewFormat && e.OwnID != ""
+// With reservesID, the event gets a suffix if another topic or source has its id.
+func newDraft(e events.Event, r *events.Receipt, reservesID bool) (*draft, error) {
 	if e.ID == "" {
 		e.ID = newID()
 	}
@@ -230,10 +226,7 @@ func newDraft(e events.Event, r *events.Receipt, useNewFormat bool) (*draft, err
 		e.Time = now
 	}
 	e.Published = now
-	if !useNewFormat {
-		e.Published, e.OwnID, e.Bare = time.Time{}, "", nil
-	}
-	if hasOwnID {
+	if reservesID {
 		d.suffixedPath, d.claimPath = Root+e.Topic+"/"+suffixedID(e), takenRoot+e.ID
 	}
 	var err error
@@ -364,67 +357,4 @@ func (d *draft) recordExisting(existing, own *events.Event) {
 	case !d.maybeWritten:
 		d.receipt.Duplicate = true
 	}
-}
-
-// FormOwnID is the name of the storage format in which events have their publishing time, the publisher's own id, and
-// IDs that are unique across topics. Nodes that can read it list it in cluster.Config.Reads.
-const FormOwnID = "event/2"
-
-// formatCache caches whether every live node can read Form, which is written only then, and whether trim deletes
-// events. It reads the nodes' keys, so that a publisher needs only the store.
-type formatCache struct {
-	store *lease.Store
-
-	mu        sync.Mutex
-	checkedAt time.Time
-	supported bool
-
-	// trimmed is set if trim's resource exists and isn't paused, a live node runs its kind, and all list
-	// FormUnleased. allSupport refreshes it.
-	trimmed atomic.Bool
-}
-
-// formatCacheTTL is how long the result is cached. An old node that joins meanwhile can still read the stored events,
-// except for the publishers' ids.
-const formatCacheTTL = time.Second
-
-// AllRead reports whether every live node can read Form.
-func AllRead(ctx context.Context, store *lease.Store) bool {
-	return (&formatCache{store: store}).allSupport(ctx)
-}
-
-// allSupport reports whether every live node can read Form. It returns false if there is no node or the nodes can't be
-// listed.
-func (f *formatCache) allSupport(ctx context.Context) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if time.Since(f.checkedAt) < formatCacheTTL {
-		return f.supported
-	}
-	nodes, old := 0, false
-	canTrim, needsLeases := false, false
-	err := f.store.List(ctx, lease.Range{Below: cluster.NodePath("")}, func(b cluster.Batch) error {
-		for _, r := range b.Records {
-			var n cluster.Node
-			nodes++
-			old = old || json.Unmarshal(r.Value, &n) != nil || !slices.Contains(n.Reads, FormOwnID)
-			canTrim = canTrim || slices.Contains(n.Kinds, TrimKey.Kind)
-			needsLeases = needsLeases || !slices.Contains(n.Reads, FormUnleased)
-		}
-		return nil
-	})
-	f.trimmed.Store(err == nil && canTrim && !needsLeases && f.isTrimEnabled(ctx))
-	f.checkedAt, f.supported = time.Now(), err == nil && nodes > 0 && !old
-	return f.supported
-}
-
-// isTrimEnabled reports whether trim's resource exists and isn't paused. It returns false if the etcd user may not read
-// the spec.
-func (f *formatCache) isTrimEnabled(ctx context.Context) bool {
-	found, err := f.store.Read(ctx, cluster.ResourcePath(TrimKey))
-	if err != nil || found[0].Deleted {
-		return false
-	}
-	shared, _ := cluster.ReadShared(found[0].Value) // the last valid spec keeps running
-	return !shared.Paused
 }

@@ -256,13 +256,6 @@ func TestEndOfAnAlarmKeepsTheOrder(t *testing.T) {
 	}
 }
 
-// newFormatPublisher returns a publisher that assumes that all nodes can read Form.
-func newFormatPublisher(s *lease.Store) *Publisher {
-	p := NewPublisher(s)
-	p.formats.supported, p.formats.checkedAt = true, time.Now().Add(time.Hour)
-	return p
-}
-
 // eventWithID returns an event with a publisher's id.
 func eventWithID(topic, source, id string, data int) events.Event {
 	e := events.Event{Topic: topic, Source: source, Data: fmt.Append(nil, data)}
@@ -282,7 +275,7 @@ func TestNoTwoEventsHaveOneID(t *testing.T) {
 	ids := map[string]bool{}
 	var first []events.Receipt
 	for _, e := range all {
-		r := newFormatPublisher(s).Publish(testContext(t), []events.Event{e})[0]
+		r := NewPublisher(s).Publish(testContext(t), []events.Event{e})[0]
 		if r.Err != nil || r.Duplicate || ids[r.ID] || !cloudevent.ValidID(r.ID) {
 			t.Fatalf("event %s: %+v", e.Data, r)
 		}
@@ -292,7 +285,7 @@ func TestNoTwoEventsHaveOneID(t *testing.T) {
 	if first[0].ID != "1" || !strings.HasPrefix(first[1].ID, "1-") {
 		t.Errorf("the first is called %s and the second %s", first[0].ID, first[1].ID)
 	}
-	for i, r := range newFormatPublisher(s).Publish(testContext(t), all) {
+	for i, r := range NewPublisher(s).Publish(testContext(t), all) {
 		if !r.Duplicate || r.ID != first[i].ID || r.At != first[i].At {
 			t.Errorf("event %s again: %+v; want a duplicate of %+v", all[i].Data, r, first[i])
 		}
@@ -304,7 +297,7 @@ func TestNoTwoEventsHaveOneID(t *testing.T) {
 			}
 		}
 	}
-	if r := newFormatPublisher(s).Publish(testContext(t), []events.Event{eventWithID("billing", "", "1", 9)})[0]; !errors.Is(r.Err, events.ErrConflict) || r.Found.ID != first[1].ID {
+	if r := NewPublisher(s).Publish(testContext(t), []events.Event{eventWithID("billing", "", "1", 9)})[0]; !errors.Is(r.Err, events.ErrConflict) || r.Found.ID != first[1].ID {
 		t.Errorf("another event of the same id, topic and source: %+v", r)
 	}
 }
@@ -313,12 +306,12 @@ func TestNoTwoEventsHaveOneID(t *testing.T) {
 func TestOrderSurvivesAnIDConflict(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints())
-	newFormatPublisher(s).Publish(testContext(t), []events.Event{eventWithID("billing", "", "1", 0), eventWithID("billing", "", "3", 0)})
+	NewPublisher(s).Publish(testContext(t), []events.Event{eventWithID("billing", "", "1", 0), eventWithID("billing", "", "3", 0)})
 	var es []events.Event
 	for i := range 200 {
 		es = append(es, eventWithID("orders", "", fmt.Sprint(i), i))
 	}
-	receipts := newFormatPublisher(s).Publish(testContext(t), es)
+	receipts := NewPublisher(s).Publish(testContext(t), es)
 	if !slices.IsSortedFunc(receipts, func(a, b events.Receipt) int { return a.At.Compare(b.At) }) {
 		t.Errorf("%+v is not in order", receipts)
 	}
@@ -329,7 +322,7 @@ func TestOrderSurvivesAnIDConflict(t *testing.T) {
 func TestDuplicateAfterThePrecheck(t *testing.T) {
 	t.Parallel()
 	const duplicate = 7
-	p := newFormatPublisher(openStore(t, etcdtest.Start(t).Endpoints()))
+	p := NewPublisher(openStore(t, etcdtest.Start(t).Endpoints()))
 	receipts := make([]events.Receipt, 20)
 	var group []*draft
 	for i := range receipts {
@@ -355,7 +348,7 @@ func TestDuplicateAfterThePrecheck(t *testing.T) {
 func TestADeletedEventKeepsItsID(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints())
-	p := newFormatPublisher(s)
+	p := NewPublisher(s)
 	p.Publish(testContext(t), []events.Event{eventWithID("orders", "", "1", 1)})
 	if _, err := s.Commit(testContext(t), []cluster.Op{{Path: Root + "orders/1", Delete: true}}); err != nil {
 		t.Fatal(err)
@@ -368,33 +361,21 @@ func TestADeletedEventKeepsItsID(t *testing.T) {
 	}
 }
 
-// While a live node can't read Form, events are stored in the old format.
-func TestNewestFormatWaitsForAllNodes(t *testing.T) {
+// Also while no node runs, an id is unique across topics, and an event keeps its publisher's id, the types of its
+// extensions and its publishing time.
+func TestEventsAreWholeWithoutANode(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, Options{})
-	node := func(id, reads string) {
-		if _, err := r.client.Put(r.ctx, "/drm/nodes/"+id, reads); err != nil {
-			t.Fatal(err)
-		}
+	order, invoice := eventWithID("orders", "", "a b", 1), eventWithID("invoices", "", "a b", 1)
+	order.Extensions, order.Bare = map[string]string{"n": "7"}, map[string]bool{"n": true}
+	first := NewPublisher(r.store).Publish(r.ctx, []events.Event{order})[0]
+	second := NewPublisher(r.store).Publish(r.ctx, []events.Event{invoice})[0]
+	if first.Err != nil || second.Err != nil || first.ID == second.ID {
+		t.Fatalf("got %+v and %+v, want two events with different IDs", first, second)
 	}
-	publish := func() string {
-		e := eventWithID("orders", "", "a b", 1)
-		e.Extensions, e.Bare = map[string]string{"n": "7"}, map[string]bool{"n": true}
-		got := NewPublisher(r.store).Publish(r.ctx, []events.Event{e})[0]
-		if got.Err != nil {
-			t.Fatal(got.Err)
-		}
-		value := string(storedEvents(t, r.store, "orders")[0].Value)
-		r.del("orders/" + got.ID)
-		return value
-	}
-	node("a", `{"reads":["event/2"]}`)
-	if got := publish(); !strings.Contains(got, `"id":"a b"`) || !strings.Contains(got, `"n":7`) || !strings.Contains(got, memberDRM) {
-		t.Errorf("among new nodes an event is stored as %s", got)
-	}
-	node("b", `{}`)
-	if got := publish(); !strings.HasPrefix(got, `{"specversion":"1.0","n":"7","data":1,"time":"`) || strings.Contains(got, memberDRM) {
-		t.Errorf("beside an old node an event is stored as %s", got)
+	got := string(storedEvents(t, r.store, "orders")[0].Value)
+	if !strings.Contains(got, `"id":"a b"`) || !strings.Contains(got, `"n":7`) || !strings.Contains(got, memberDRM) {
+		t.Errorf("the event is stored as %s, want its id, a number and %s", got, memberDRM)
 	}
 }
 
@@ -474,7 +455,7 @@ func TestRefusedRetryFailsAlone(t *testing.T) {
 
 func TestAnotherTraceContextIsADuplicate(t *testing.T) {
 	t.Parallel()
-	p := newFormatPublisher(openStore(t, etcdtest.Start(t).Endpoints()))
+	p := NewPublisher(openStore(t, etcdtest.Start(t).Endpoints()))
 	for name, want := range map[string]bool{"traceparent": true, "tracestate": true, "baggage": true, "tenant": false} {
 		for i, header := range []map[string][]string{{"Ce-" + name: {"a"}}, {"Ce-" + name: {"b"}}, nil} {
 			e, _ := ReadHeaders(header, []byte("1"))

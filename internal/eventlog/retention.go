@@ -10,10 +10,6 @@ import (
 
 // This file has the names that the publishers of events share with trim, which deletes what they store.
 
-// FormUnleased is the name of the storage format in which events and the reservations of their ids have no lease. A
-// node lists it in cluster.Config.Reads if its release deletes every reservation.
-const FormUnleased = "event/3"
-
 // TrimKey identifies the resource that deletes old events.
 var TrimKey = cluster.Key{Kind: "trim", ID: "topics"}
 

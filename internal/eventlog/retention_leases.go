@@ -47,7 +47,7 @@ func newLeasePool(store *lease.Store) *leasePool {
 // chooseLease returns the lease for n events, or 0 for none. Events that trim deletes need none, and a lease would
 // outlive them, or delete them without a record of the loss.
 func (p *Publisher) chooseLease(ctx context.Context, n int) (cluster.LeaseID, error) {
-	if p.leases == nil || p.formats.trimmed.Load() {
+	if p.leases == nil || p.trimmed.get(func() bool { return isTrimRunning(ctx, p.leases.store) }) {
 		return 0, nil
 	}
 	return p.leases.acquire(ctx, n)

@@ -141,7 +141,7 @@ func TestEveryReservationCanBeDeletedWithItsEvent(t *testing.T) {
 	s := openStore(t, etcdtest.Start(t).Endpoints())
 	statetest.Put(t, s, "taken/left-over", "orders")
 	for _, id := range []string{"order-17", "acme/17", "evt_17", newID(), "left-over"} {
-		r := newFormatPublisher(s).Publish(testContext(t), []events.Event{eventWithID("orders", "", id, 1)})[0]
+		r := NewPublisher(s).Publish(testContext(t), []events.Event{eventWithID("orders", "", id, 1)})[0]
 		found, err := s.Read(testContext(t), ClaimOn(Root+r.At.Name))
 		if err != nil || found[0].Deleted || found[0].Rev != r.At.Rev {
 			t.Errorf("%s: got %+v, %v, %v; want a reservation of revision %d", id, found, r.Err, err, r.At.Rev)

@@ -23,10 +23,6 @@ type Condition struct {
 	Open     int               `json:"open_files"`
 	Limit    int               `json:"open_files_limit"` // 0 means no limit
 	Warnings []string          `json:"warnings"`         // about access control on the HTTP port
-	// Until is when the certificate of the node's HTTP port expires.
-	Until time.Time `json:"certificate_until,omitzero"`
-	// EtcdUntil is when the node's client certificate for etcd expires.
-	EtcdUntil time.Time `json:"etcd_certificate_until,omitzero"`
 	// Uptime is the time since the node was opened.
 	Uptime cluster.Duration `json:"uptime"`
 	// LackedCPU is when the node last lacked CPU time, if it has lately.
@@ -72,14 +68,6 @@ func (n *Node) readCondition() Condition {
 	if n.cfg.DescribeFlags != nil {
 		flags, warnings := n.cfg.DescribeFlags()
 		c.Flags, c.Warnings = flags, append(c.Warnings, warnings...)
-	}
-	for _, e := range c.Certificates {
-		switch e.Use {
-		case certs.UseListen:
-			c.Until = e.At
-		case certs.UseEtcdClient:
-			c.EtcdUntil = e.At
-		}
 	}
 	files, _ := descriptors.Read() // after an error, no limit is reported
 	c.Limit = files.Limit

@@ -10,7 +10,6 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/node/crash"
 	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/lease"
@@ -80,8 +79,7 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 	}
 	return cluster.New(cluster.Config{
 		Self: self, Store: n.history.WrapStore(n.store), Runners: n.runners, Clock: n.clock,
-		Reads: []string{eventlog.FormOwnID, eventlog.FormUnleased, control.FormRestart, control.FormRestartDone, control.FormTrigger},
-		TTL:   n.cfg.TTL, Slack: n.cfg.TakeoverSlack, DrainTimeout: n.cfg.DrainTimeout, Abort: n.closed, Judge: checkLiveness,
+		TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, DrainTimeout: n.cfg.DrainTimeout, Abort: n.closed, Judge: checkLiveness,
 		StopBudget: n.cfg.StopTimeout, ClaimsPerLease: perLease, Guard: n.newLeaseReporter(), Exit: n.exitFenced, Begin: n.beginRun,
 		StopGrace:   n.cfg.StopGrace,
 		OutliveNaps: n.cfg.NewLeaseReporter == nil, // a supervisor kills a process that was paused for too long

@@ -16,8 +16,7 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// TokensRoot is the prefix of the token records, one key for each resource. They are not below state/, where the
-// sources of older releases refuse keys that they don't know.
+// TokensRoot is the prefix of the token records, one key for each resource.
 const TokensRoot = "tokens/"
 
 // LoadTokens returns the resource's token record, or nil if there is none.

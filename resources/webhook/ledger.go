@@ -58,7 +58,7 @@ type cursor struct {
 	Account string `json:"account,omitempty"`
 	// Epoch is that of the run that wrote the cursor. Older releases omit it, and don't maintain selections and notes.
 	Epoch int64 `json:"epoch,string,omitempty"`
-	// Behind is the read position while the webhook catches up on an added topic. Older releases continue from At.
+	// Behind is the read position while the webhook catches up on an added topic.
 	Behind *events.Position `json:"behind,omitempty"`
 	Rerun  *replayRange     `json:"rerun,omitempty"`
 	Flight []intent         `json:"flight,omitempty"`

@@ -20,7 +20,7 @@ type selection struct {
 	Filter string          `json:"filter,omitempty"`
 	Masks  []mask          `json:"masks,omitempty"`
 
-	Exclusions []exclusion `json:"exclusions,omitempty"` // older releases ignore them
+	Exclusions []exclusion `json:"exclusions,omitempty"`
 }
 
 // mask excludes events in the range (After, Until] from a selection. Normally it excludes those whose topic matches

@@ -12,7 +12,6 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
@@ -150,7 +149,6 @@ func TestReplayWhileCatchingUp(t *testing.T) {
 	s.edit(`, "topics": ["a"]`)
 	s.sync("a/a3")
 	s.edit(`, "topics": ["a", "b"], "concurrency": 1, "rate_limit": {"rate": "1/h"}`)
-	s.put("nodes/n", `{"reads": ["`+eventlog.FormOwnID+`"]}`)
 	s.decide(Replay, Choice{After: &after, Until: &until})
 	s.edit(`, "topics": ["a", "b"]`)
 	s.sync("a/a4")

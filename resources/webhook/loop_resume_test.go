@@ -13,7 +13,6 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
-	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -138,7 +137,6 @@ func TestWebhookThatIsPrunedBeforeItRuns(t *testing.T) {
 // replayPositions replays a range of the log as drm replay does.
 func replayPositions(ctx context.Context, t testing.TB, store *lease.Store, since, until string) {
 	t.Helper()
-	statetest.Put(t, store, cluster.NodePath("n"), `{"reads": ["`+eventlog.FormOwnID+`"]}`)
 	after, _ := eventlog.ParsePosition(since)
 	last, _ := eventlog.ParsePosition(until)
 	operator := NewOperator(store)

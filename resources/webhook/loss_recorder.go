@@ -188,8 +188,7 @@ func newSubscriber(specRecord, cursorRecord, selections cluster.Record) *subscri
 	return s
 }
 
-// lossReport is the operator request that passes trim's record to a running webhook. Older releases take it for an
-// empty outcomeReport.
+// lossReport is the operator request that passes trim's record to a running webhook.
 type lossReport struct {
 	Do      Action          `json:"do"`
 	Trimmed json.RawMessage `json:"trimmed"`

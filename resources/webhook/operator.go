@@ -413,7 +413,7 @@ func (o *Operator) Test(ctx context.Context, id string, e TestEvent) (TestResult
 			return result, nil
 		}
 	}
-	return TestResult{}, fmt.Errorf("%w: it stored no test result; if it runs an older release, upgrade it", ErrRefused)
+	return TestResult{}, fmt.Errorf("%w: it stored no test result", ErrRefused)
 }
 
 // maxListedTopics is the number of topics beyond which markGone lists the whole log instead of each topic.

@@ -134,9 +134,6 @@ func (o *Operator) planRange(ctx context.Context, p *Plan, d Deliveries, c Choic
 	}
 	last := d.furthest
 	if c.Until != nil {
-		if !eventlog.AllRead(ctx, o.store) {
-			return fmt.Errorf("%w: a node runs an older release, which would replay to the end of the log; upgrade it first, or name events", ErrWrong)
-		}
 		p.Until = c.Until.String()
 		if c.Until.Compare(last) < 0 {
 			last = *c.Until

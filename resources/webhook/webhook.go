@@ -219,6 +219,5 @@ func (r *Runner) openSource(s *spec, c cluster.Claim) source {
 	}
 	return natslog.Open(s.Source.jetstream, natslog.Options{
 		Conns: r.nats, Consumer: natslog.ConsumerFor(c.Key.Kind, c.Key.ID), Room: 4*maxUnsettled + 16*s.Concurrency, AckWait: r.ackWait,
-		Newest: func() bool { return c.MayWrite(eventlog.FormOwnID) },
 	})
 }

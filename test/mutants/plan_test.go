@@ -24,7 +24,7 @@ var planMutants = []mutant{
 	},
 	{
 		rule: "Nodes with the most of the labels preferred come first.", broken: "preferred labels are ignored",
-		edits: []edit{{"plan.go", "	if v.version < zonesSince {\n		c.preferred = c.candidates", "	if true {\n		c.preferred = c.candidates"}},
+		edits: []edit{{"plan.go", "n := p.countLabels(c.prefers)", "n := 0"}},
 		test:  "TestScenarios/prefers", output: `the plan differs from`,
 	},
 	{

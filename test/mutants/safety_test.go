@@ -58,11 +58,6 @@ var lockMutants = []mutant{
 		test:  "TestLockHasOneHolder", output: `two holders`,
 	},
 	{
-		rule: "The lease of an earlier version's lock outlives its release.", broken: "a waiter waits for that lease too",
-		edits: []edit{{"lockqueue.go", " || value.Asked.IsZero() {", " {"}},
-		test:  "TestLockHeldByAnEarlierVersion", output: `x is held by ""`,
-	},
-	{
 		rule: "The loss of one lock doesn't affect another.", broken: "a release that fails ends all locks",
 		edits: []edit{{"lock.go", "			_ = times.Sleep(ctx, retryInterval)", "			t.cancel(ErrTrustEnded)\n			_ = times.Sleep(ctx, retryInterval)"}},
 		test:  "TestLockReleaseThatFails", output: `long is held by ""`,

@@ -50,7 +50,7 @@ var serverMutants = []mutant{
 	{
 		rule: "A forwarding node is trusted without credentials only if it has none.", broken: "any client that names a node is trusted",
 		edits: []edit{{"internal/node/server/authorize.go", "forwardsForAnybody(from.Node) && isNodeAddress(ctx, r.RemoteAddr, from, self)", "ctx != nil"}},
-		in:    "internal/node/server", test: "TestNodesOfAnOldVersion", output: `a node with credentials: 200`,
+		in:    "internal/node/server", test: "TestNodesWithoutAccessControl", output: `a node with credentials: 200`,
 	},
 	{
 		rule: "A node without credentials is trusted only if it admits every client.", broken: "a read-only or restricted node is trusted",
@@ -75,7 +75,7 @@ var serverMutants = []mutant{
 	{
 		rule: "A port with TLS rejects plaintext requests.", broken: "a token in clear is taken",
 		edits: []edit{{"internal/node/server/authorize.go", "s.Access.Secure() && r.TLS == nil", "s.Access == nil"}},
-		in:    "internal/node/server", test: "TestNodesOfAnOldVersion", output: `a token in clear`,
+		in:    "internal/node/server", test: "TestNodesWithoutAccessControl", output: `a token in clear`,
 	},
 	{
 		rule: "A message is forwarded at most once.", broken: "a forwarded message is forwarded again",

@@ -3,11 +3,6 @@ package mutants
 // writeMutants break the rules on a node's writes to the store.
 var writeMutants = []mutant{
 	{
-		rule: "A term is marked as over only while every live node can read that format.", broken: "the readers of a format are not checked",
-		edits: []edit{{"trust.go", "if t.allReadOver.Load() {", "if true {"}},
-		test:  "TestClaimsOfACrashedNodeAreRewritten", output: `a live node is of an old version: true`,
-	},
-	{
 		rule: "The claims of a term that is over are free.", broken: "late claims of an ended term are not free",
 		edits: []edit{{"fold.go", "case v.ended.covers(r.Lease):", "case false:"}},
 		test:  "TestALateBidOfADeadNode", output: `are not as they should be`,
@@ -67,9 +62,9 @@ var writeMutants = []mutant{
 		test: "TestARestoredStoreEndsTheTerm", output: `has not begun another term|ended because it was fenced`,
 	},
 	{
-		rule: "A new storage format is written only while every live node can read it.", broken: "one node that reads it is enough",
-		edits: []edit{{"cluster.go", "return slices.ContainsFunc(members, func(p *peer) bool { return !slices.Contains(p.Reads, form) })", "return false"}},
-		test:  "TestNewFormatsWaitForOldNodes", output: `may write a format`,
+		rule: "A node writes no format beside one that can't read it.", broken: "it joins beside a node of 0.6",
+		edits: []edit{{"term.go", "if l.waitsForOldNode() {", "if false {"}},
+		test:  "TestNodeWaitsBesideAnOldRelease", output: `has joined beside`,
 	},
 	{
 		rule: "A runner starts with a spec that is no older than its claim.", broken: "a kept spec counts while the watch is behind",

@@ -152,7 +152,7 @@ func (s *stage) putFakeNode(term cluster.TermID, kind string, from, to int) fake
 		s.must(err)
 	}
 	node, err := json.Marshal(cluster.Node{
-		Term: term, Planners: []int{1}, Kinds: []string{kind}, Weight: 1, TTL: cluster.Duration(8 * time.Second),
+		Term: term, Planners: []int{2}, Reads: cluster.Formats, Kinds: []string{kind}, Weight: 1, TTL: cluster.Duration(8 * time.Second),
 		Intake: cluster.Intake{Lease: term.Lease(1), Quota: claimsPerLease},
 	})
 	s.must(err)

@@ -121,7 +121,7 @@ func (r *rig) stopGracefully(id string) {
 const (
 	unreported = iota
 	fromItsSupervisor
-	fromAnOldSupervisor // which revokes its leases
+	byRevocation // its supervisor can't mark its key, and revokes its leases
 )
 
 // kill stops a node abruptly, and lets the cluster settle.
@@ -236,10 +236,10 @@ func TestCauses(t *testing.T) {
 		what func(*rig)
 		want []string
 	}{
-		"a worker ends":                         {func(r *rig) { r.kill("b", fromItsSupervisor) }, []string{"died b it was killed: r1 b>a, r2 b>a"}},
-		"a machine is off":                      {func(r *rig) { r.kill("b", unreported) }, []string{"lost b: r1 b>a, r2 b>a"}},
-		"its supervisor is of an older version": {func(r *rig) { r.kill("b", fromAnOldSupervisor) }, []string{"died b: r1 b>a, r2 b>a"}},
-		"a node leaves":                         {func(r *rig) { r.stopGracefully("b") }, []string{"left b: r1 b>a, r2 b>a"}},
+		"a worker ends":                     {func(r *rig) { r.kill("b", fromItsSupervisor) }, []string{"died b it was killed: r1 b>a, r2 b>a"}},
+		"a machine is off":                  {func(r *rig) { r.kill("b", unreported) }, []string{"lost b: r1 b>a, r2 b>a"}},
+		"its supervisor revokes its leases": {func(r *rig) { r.kill("b", byRevocation) }, []string{"died b: r1 b>a, r2 b>a"}},
+		"a node leaves":                     {func(r *rig) { r.stopGracefully("b") }, []string{"left b: r1 b>a, r2 b>a"}},
 		"it comes back": {func(r *rig) { r.stopGracefully("b"); r.start("b") }, []string{
 			"left b: r1 b>a, r2 b>a", "joined b", "balanced back to their previous nodes: r1 a>b, r2 a>b",
 		}},

@@ -14,7 +14,7 @@ func TestRecentCrashes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, "1", "2")
 		witness := r.start("a")
-		for _, reporter := range []int{unreported, fromItsSupervisor, fromAnOldSupervisor} {
+		for _, reporter := range []int{unreported, fromItsSupervisor, byRevocation} {
 			r.start("b")
 			r.kill("b", reporter)
 		}
@@ -35,7 +35,7 @@ func TestRecentCrashesUnderNewNames(t *testing.T) {
 		r := newRig(t, "1", "2")
 		witness := r.start("a")
 		r.start("restarted")
-		for name, reporter := range []int{unreported, fromItsSupervisor, fromAnOldSupervisor} {
+		for name, reporter := range []int{unreported, fromItsSupervisor, byRevocation} {
 			r.start(fmt.Sprint("pod-", name))
 			r.kill(fmt.Sprint("pod-", name), reporter)
 			r.stopGracefully("restarted")

@@ -35,24 +35,19 @@ type streak struct {
 }
 
 // streaks has a streak for each version, as build.Identify names it in the supervisor, which has the binary of its
-// worker. Release 0.6 knows only the embedded latest one.
+// worker.
 type streaks struct {
-	streak
 	Versions map[string]streak `json:"versions"`
 }
 
 // addCrash counts a crash of a version. It returns for how long the resource is held back, and from which versions.
-func (s *streaks) addCrash(version string, now time.Time) (hold time.Duration, crashed []string) {
-	if s.Versions == nil {
-		s.Versions = map[string]streak{version: s.streak}
-	}
+func (s streaks) addCrash(version string, now time.Time) (hold time.Duration, crashed []string) {
 	maps.DeleteFunc(s.Versions, func(_ string, past streak) bool { return now.Sub(past.NextTry) > streakWindow })
-	s.Count = s.Versions[version].Count + 1
-	if s.Count >= crashesBeforeHold {
-		hold = min(firstHold<<min(s.Count-crashesBeforeHold, 16), maxHold)
+	count := s.Versions[version].Count + 1
+	if count >= crashesBeforeHold {
+		hold = min(firstHold<<min(count-crashesBeforeHold, 16), maxHold)
 	}
-	s.NextTry = now.Add(hold)
-	s.Versions[version] = s.streak
+	s.Versions[version] = streak{Count: count, NextTry: now.Add(hold)}
 	return hold, slices.DeleteFunc(slices.Sorted(maps.Keys(s.Versions)), func(v string) bool { return s.Versions[v].NextTry.Before(now) })
 }
 
@@ -76,9 +71,8 @@ func Record(ctx context.Context, store cluster.Store, term cluster.TermID, c Cau
 	if claim.Deleted || claim.Lease.Term() != term || spec.Deleted {
 		return 0, nil
 	}
-	var s streaks
-	if stored.Rev < spec.Created || json.Unmarshal(stored.Value, &s) != nil { // a removed resource had the same name
-		s = streaks{}
+	if stored.Rev < spec.Created { // a removed resource had the same name
+		stored.Value = nil
 	}
 	var holder cluster.ClaimValue
 	_ = json.Unmarshal(claim.Value, &holder) // the worker has written it
@@ -89,11 +83,17 @@ func Record(ctx context.Context, store cluster.Store, term cluster.TermID, c Cau
 	var node cluster.Node
 	_ = json.Unmarshal(found.Results[0].Read[0].Value, &node) // likewise
 	now := time.Now().UTC().Truncate(time.Millisecond)
-	hold, crashed := s.addCrash(build.Identify(node.Version), now)
+	version := build.Identify(node.Version)
+	var s streaks
+	if json.Unmarshal(stored.Value, &s) != nil || s.Versions == nil {
+		s.Versions = readUnversionedStreak(stored.Value, version)
+	}
+	hold, crashed := s.addCrash(version, now)
+	own := s.Versions[version]
 	streakValue, _ := json.Marshal(s) // strings, numbers and the current time always encode
 	statusValue, _ := json.Marshal(status{cluster.Status{
-		Node: holder.Node, Epoch: claim.Rev, State: "failed", Error: describeCrash(c, holder.Node, s.Count, hold),
-		Attempts: s.Count, Since: now, NextTry: s.NextTry, SpecRev: spec.Rev,
+		Node: holder.Node, Epoch: claim.Rev, State: "failed", Error: describeCrash(c, holder.Node, own.Count, hold),
+		Attempts: own.Count, Since: now, NextTry: own.NextTry, SpecRev: spec.Rev,
 	}, cluster.Duration(hold), crashed})
 	held := []cluster.Guard{{Path: claimPath, Rev: claim.Rev}}
 	answer, err := store.Commit(ctx, []cluster.Op{

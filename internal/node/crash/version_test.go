@@ -119,8 +119,7 @@ func TestVersionsThatNoLongerCrashAreForgotten(t *testing.T) {
 	})
 }
 
-// Release 0.6 names no version, so its hold applies to all, and the next crash continues its count. It reads the count
-// and the hold that a later release has stored.
+// Release 0.6 names no version, so its hold applies to all, and the next crash continues its count.
 func TestCrashesOfRelease06(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
@@ -130,16 +129,5 @@ func TestCrashesOfRelease06(t *testing.T) {
 			`"attempts":3,"since":"2000-01-01T00:00:00Z","next_try":"2000-01-01T00:02:00Z","spec_revision":2,"retry_after":"2m0s"}`)
 		f.expectRun("v1", false)
 		f.expectHolds("v1", 4*time.Minute)
-		var read struct {
-			Count      int
-			RetryAfter string `json:"retry_after"`
-		}
-		for _, path := range []string{cluster.StatePath(tenant, "crashes"), cluster.StatusPath(tenant)} {
-			record, _ := f.memory.Get(path)
-			_ = json.Unmarshal(record.Value, &read) // the comparison fails without a value
-		}
-		if read.Count != 4 || read.RetryAfter != "4m0s" {
-			t.Errorf("want release 0.6 to read 4 crashes and a hold of 4m0s, got %+v", read)
-		}
 	})
 }

@@ -237,7 +237,7 @@ func (j *Job) adoptExpression(s *control.ScheduleRecord, processes []control.Pro
 		return nil
 	}
 	switch own, newest := j.Expression.String(), processes[len(processes)-1].Expression; {
-	case newest == own && !(s.Older && s.Running() != nil):
+	case newest == own:
 		s.Expression = own
 	case newest != own && newest != j.otherExpression:
 		j.Log.Warn("the schedule's expression differs from that of a newer process, and the times of both run; use the same in all processes",

@@ -24,7 +24,7 @@ func (g *securedNode) addPeer(other *securedNode, holds string) {
 	g.info.Nodes = []cluster.NodeInfo{{ID: g.id, Node: g.nodeRecord()}, {ID: other.id, Node: n}}
 }
 
-// nodeRecord returns the value of the node's key in etcd. Nodes of an older version publish only their address.
+// nodeRecord returns the value of the node's key in etcd.
 func (g *securedNode) nodeRecord() cluster.Node {
 	n := cluster.Node{ID: g.id, Address: g.addr, Kinds: []string{"websocket"}, Life: cluster.Life{Boot: "this", PIDNS: "this"}}
 	g.access.Describe(&n)
@@ -65,9 +65,9 @@ func TestNodesAuthenticateEachOther(t *testing.T) {
 	}
 }
 
-// During a rolling upgrade, old nodes forward messages without credentials and in plain HTTP. That is allowed only for
-// them, from their own address, and only for sending.
-func TestNodesOfAnOldVersion(t *testing.T) {
+// Nodes that have no access control yet forward messages without credentials and in plain HTTP. That is allowed only
+// for them, from their own address, and only for sending.
+func TestNodesWithoutAccessControl(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
 	ca.Leaf("node")
@@ -82,7 +82,7 @@ func TestNodesOfAnOldVersion(t *testing.T) {
 	const send = "/v1/resources/websocket/feed/send"
 	see(old)
 	if status, body := b.request(t, nil, "POST", send, forwardedByHeader, "old"); status != 200 {
-		t.Errorf("passed on by an old node: %d %s", status, body)
+		t.Errorf("passed on by a node without access control: %d %s", status, body)
 	}
 	if !strings.Contains(b.log.String(), `by="node old"`) {
 		t.Errorf("log: %s", b.log)

@@ -240,8 +240,6 @@ func (t Tail) readHolder(ctx context.Context, info cluster.ResourceInfo, out *ta
 		}
 		switch {
 		case ctx.Err() != nil:
-		case status == http.StatusNotFound:
-			out.reportWaiting("node " + info.Holder + " runs an older version, which can't show messages")
 		case status/100 == 4 && status != http.StatusTooManyRequests:
 			out.end(err)
 		default:

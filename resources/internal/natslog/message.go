@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -121,7 +120,7 @@ func (s *Stream) Get(ctx context.Context, ref string) (events.Event, error) {
 func (s *Stream) toEvent(m *message) events.Event {
 	e := eventlog.OfMessage(eventlog.TopicOf(m.Subject), int64(m.Seq), m.header, m.Data)
 	id := cmp.Or(m.header.Get(jetstream.MsgIDHeader), e.OwnID)
-	if id == "" || id == e.OwnID && !s.usesOwnID(m) {
+	if id == "" {
 		eventlog.AssignID(&e, s.fallbackID(m))
 	} else {
 		eventlog.AssignID(&e, cloudevent.IDOf(id))
@@ -135,24 +134,4 @@ func (s *Stream) toEvent(m *message) events.Event {
 // fallbackID returns the ID for a message without a publisher's ID. It is unique even if the stream is recreated.
 func (s *Stream) fallbackID(m *message) string {
 	return cloudevent.IDOf(fmt.Sprintf("%s/%d/%d", s.spec.Stream, m.Seq, m.Time.UnixNano()))
-}
-
-// contentTypeCloudEvent is the content type of a CloudEvent in structured mode.
-const contentTypeCloudEvent = "application/cloudevents+json"
-
-// usesOwnID reports whether the CloudEvents ID of m is used. While older nodes are in the cluster, that requires
-// headers that identify m as a CloudEvent, because those nodes check only the headers.
-func (s *Stream) usesOwnID(m *message) bool {
-	if s.newest == nil || s.newest() {
-		return true
-	}
-	for name, values := range m.header {
-		switch strings.ToLower(name) {
-		case "ce-id":
-			return true
-		case "content-type":
-			return strings.HasPrefix(values[0], contentTypeCloudEvent)
-		}
-	}
-	return false
 }

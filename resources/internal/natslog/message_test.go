@@ -62,13 +62,6 @@ func TestMessagesAreEvents(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// Older nodes identify such a message only by its position. While any of them exist, all nodes do the same.
-	s.newest = func() bool { return false }
-	for id, header := range map[string]nats.Header{derived: nil, "c-1": newHeader("content-type", "application/cloudevents+json")} {
-		if got := s.toEvent(&message{Subject: "o", Seq: 7, Data: []byte(`{"specversion":"1.0","id":"c-1"}`), Time: stored, header: header}); got.ID != id {
-			t.Errorf("beside older nodes a message with the headers %v is called %s; want %s", header, got.ID, id)
-		}
-	}
 }
 
 func newHeader(pairs ...string) nats.Header {

@@ -57,9 +57,6 @@ type Options struct {
 	// Room is the consumer's limit of unsettled events. The caller enforces its own, much lower limit.
 	Room    int
 	AckWait time.Duration // default: 2 minutes
-	// Newest reports whether all nodes derive event IDs as this version does (see eventlog.FormOwnID). Nil means that they
-	// do.
-	Newest func() bool
 }
 
 // Stream reads a stream as the event log of one resource. Get and Settled may be called at any time before Close. The
@@ -69,7 +66,6 @@ type Stream struct {
 	consumer      string
 	maxAckPending int
 	ackWait       time.Duration
-	newest        func() bool
 	conn          *natsconn.Conn
 
 	last       uint64            // sequence of the last message read
@@ -108,7 +104,7 @@ type Stream struct {
 // Open returns a Stream for a spec that has passed Check. It connects in the background.
 func Open(spec *Spec, o Options) *Stream {
 	s := &Stream{
-		spec: spec, consumer: o.Consumer, maxAckPending: o.Room, ackWait: o.AckWait, newest: o.Newest,
+		spec: spec, consumer: o.Consumer, maxAckPending: o.Room, ackWait: o.AckWait,
 		conn: o.Conns.Open(spec.Target), unacked: map[string]string{},
 	}
 	if spec.Consumer != "" {

@@ -299,7 +299,7 @@ func (o *Outbox) publishPending() error {
 	}
 	r := *o.stored
 	id := fmt.Sprintf("%s_%s_%d", o.key.ID, r.Type, r.Data.Since.UnixMilli())
-	if o.key.Kind != "webhook" { // the IDs of webhook notices must match those of older nodes
+	if o.key.Kind != "webhook" { // a pending notice may have been published under this ID already
 		id = o.key.Kind + "_" + id + "_" + r.Data.State
 	}
 	if r.Data.Lost > 0 {

@@ -36,9 +36,6 @@ var certificateUses = map[string]struct{ check, name, remedy string }{
 func (d *doctor) checkNodeCertificates(nodes []cluster.Node, conditions []node.Condition) {
 	users := map[certs.Expiry][]string{}
 	for i, c := range conditions {
-		if c.Certificates == nil { // an older version reports only these
-			c.Certificates = []certs.Expiry{{Use: certs.UseEtcdClient, At: c.EtcdUntil}, {Use: certs.UseListen, At: c.Until}}
-		}
 		for _, e := range c.Certificates {
 			if e.At = e.At.UTC(); !e.At.IsZero() && !slices.Contains(users[e], nodes[i].ID) {
 				users[e] = append(users[e], nodes[i].ID)

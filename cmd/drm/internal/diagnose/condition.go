@@ -17,9 +17,6 @@ import (
 // fetchCondition fetches the condition of n, and lets n call other nodes for two thirds of timeouts.NodeCall.
 func fetchCondition(ctx context.Context, caller *server.Caller, n cluster.Node) (c node.Condition, err error) {
 	err = caller.Read(ctx, n, fmt.Sprint("/v1/condition?peers_timeout_ms=", min(timeouts.NodeCall.Duration()*2/3, node.MaxPeersTimeout).Milliseconds()), "", &c)
-	if hasStatus(err, http.StatusBadRequest) { // an older version
-		err = caller.Read(ctx, n, "/v1/condition", "", &c)
-	}
 	if err == nil && c.Flags == nil { // JSON, but no condition
 		err = server.ErrForeign
 	}
@@ -45,7 +42,7 @@ func (d *doctor) reportFailedCall(n cluster.Node, err error) (withoutAPI bool) {
 				"a Go program has them in Handler", n.ID, n.Address)
 			return true
 		}
-		remedy = server.AddressRemedy + "; an older node needs an upgrade"
+		remedy = server.AddressRemedy
 	}
 	d.addFinding("port", Warning, remedy, "request to node %s failed: %v", n.ID, err)
 	return false

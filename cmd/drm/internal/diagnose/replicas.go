@@ -15,11 +15,15 @@ import (
 // may differ: the version of a Go program is its own, not drm's. flags has those of the responding nodes, by node.
 func (d *doctor) compareReplicas(nodes []cluster.Node, flags map[string]map[string]string) {
 	replicas := map[string][]cluster.Node{}
+	sameVersions, sameFlags, hasFlags := true, true, false
 	for _, n := range nodes {
+		if err := n.CheckRelease(); err != nil {
+			sameVersions = false
+			d.addFinding("versions", Critical, "until then, no node of this release joins or rejoins the cluster", "%v", err)
+		}
 		program := identifyProgram(n, flags[n.ID])
 		replicas[program] = append(replicas[program], n)
 	}
-	sameVersions, sameFlags, hasFlags := true, true, false
 	for _, program := range slices.Sorted(maps.Keys(replicas)) {
 		versions, values := map[string]string{}, map[string]map[string]string{} // values: by flag, then by node
 		for _, n := range replicas[program] {
@@ -31,7 +35,7 @@ func (d *doctor) compareReplicas(nodes []cluster.Node, flags map[string]map[stri
 				values[name][n.ID], hasFlags = value, true
 			}
 		}
-		sameVersions = d.checkConsistent("versions", "version", "finish the upgrade; mixed versions are compatible in the meantime", versions) && sameVersions
+		sameVersions = d.checkConsistent("versions", "version", "finish the upgrade; a release works beside the one before it in the meantime", versions) && sameVersions
 		for _, name := range slices.Sorted(maps.Keys(values)) {
 			sameFlags = d.checkConsistent("flags", "--"+name, "use the same value on these nodes, or a resource's behaviour depends on its holder", values[name]) && sameFlags
 		}
