@@ -210,7 +210,7 @@ func (r *Resource) Report(state string, err error) {
 }
 
 // bytesPrefix precedes a saved []byte. It is JSON whitespace that encoding/json never writes, so bytes that hold JSON
-// can be loaded into other types, also by older versions.
+// can be loaded into other types.
 const bytesPrefix = "\t \t "
 
 // encodeValue returns the stored form of a saved value: bytesPrefix and the bytes for a []byte, otherwise JSON.
@@ -221,15 +221,17 @@ func encodeValue(value any) ([]byte, error) {
 	return json.Marshal(value)
 }
 
-// decodeValue is the inverse of encodeValue. It also reads the byte slices that older versions saved.
+// decodeValue is the inverse of encodeValue.
 func decodeValue(stored []byte, into any) error {
 	target, ok := into.(*[]byte)
 	if !ok || target == nil {
 		return json.Unmarshal(stored, into)
 	}
-	// Without the prefix, the value is base64 from encoding/json, or JSON that an older version saved as a []byte.
-	if raw, prefixed := bytes.CutPrefix(stored, []byte(bytesPrefix)); prefixed || json.Unmarshal(stored, target) != nil {
-		*target = bytes.Clone(raw)
+	raw, prefixed := bytes.CutPrefix(stored, []byte(bytesPrefix))
+	if !prefixed {
+		decodeUnprefixedBytes(stored, target)
+		return nil
 	}
+	*target = bytes.Clone(raw)
 	return nil
 }

@@ -111,6 +111,7 @@
 //	gap.go        measuring downtime
 //	term.go       a term's leases and node key: joining and leaving
 //	release.go    the releases with which a node shares a cluster
+//	legacy.go     specs and statuses that earlier releases have stored
 //	election.go   moving the node's key after an etcd election, and waiting after a deposed leader's revocations
 //	trust.go      timing, renewals, the watchdog and reports to the supervisor
 //	takeover.go   failover before the leases expire

@@ -196,13 +196,6 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 	h.warning = err
 }
 
-// mayHaveRun reports whether the spec at rev may have been run by an earlier version with laxer validation: it predates
-// this node's first listing, or it arrived with a claim that had an earlier holder. If that holder rejected the spec,
-// its status record shows this, and adoptStatus applies it.
-func (l *Loop) mayHaveRun(h *hold, rev int64) bool {
-	return rev <= l.firstListRev || h.specRev == 0 && h.nextRunChange() != ChangeNew
-}
-
 // markDirty schedules advance for h in this turn of the loop.
 func (l *Loop) markDirty(h *hold) {
 	if !h.dirty {

@@ -117,13 +117,6 @@ func IsNotHere(err error) bool {
 	return errors.As(err, &n) && n.NotHere()
 }
 
-// IsOverlooked reports whether an error from Check concerns only a mistake that earlier versions of the kind accepted:
-// an error in its chain has an Overlooked method that returns true.
-func IsOverlooked(err error) bool {
-	var o interface{ Overlooked() bool }
-	return errors.As(err, &o) && o.Overlooked()
-}
-
 // The causes with which a runner's context ends, as returned by context.Cause.
 var (
 	ErrTrustEnded = errors.New("the lease is no longer trusted")

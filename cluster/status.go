@@ -31,9 +31,6 @@ const (
 	// store.
 	minDelay = 100 * time.Millisecond
 	maxDelay = 365 * 24 * time.Hour
-	// legacyQuarantinePrefix begins the error with which released versions quarantined a resource after 50 consecutive
-	// failures. Such a resource is retried.
-	legacyQuarantinePrefix = "given up after it failed "
 )
 
 // retryState holds a hold's failures and backoff, including those inherited from earlier holders. The zero value means
@@ -89,7 +86,7 @@ func (h *hold) adoptStatus(rec Record, version string, now Instant) {
 		return // the earlier holder's error doesn't apply to this node
 	}
 	state := s.State
-	if state == stateQuarantined && strings.HasPrefix(s.Error, legacyQuarantinePrefix) {
+	if s.isLegacyQuarantine() {
 		state = stateFailed
 	}
 	switch state {

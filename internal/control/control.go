@@ -22,6 +22,7 @@
 //	                                     saved.go     which saved values belong to a resource
 //	                                     sweep.go     deleting what removed custom resources have left
 //	                                     balance.go   pending moves, corrected for crash loops
+//	                                     legacy.go    digests and schedules of earlier releases
 //	                                     limit.go     parsing --limit
 //	                                     states.go    the states of connections and polls
 //	                                     send.go      why a message was not sent on a websocket

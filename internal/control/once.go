@@ -88,7 +88,7 @@ func (o OnceState) Judge(call Call, now time.Time) (v Verdict) {
 		if marker.Due.IsZero() || o.Marker.Lease != 0 && (marker.Error != "" || isAhead(marker.Due, now)) {
 			v.Taken, v.WrongClock = call.Due, marker.Error
 		}
-		if marker.Started.IsZero() && call.isNear(marker.Due.Add(time.Second)) { // older versions round Due down
+		if call.isNearRoundedMarker(marker) {
 			v.Taken = marker.Due
 		}
 		chosen = slices.Insert(chosen, 0, marker)

@@ -102,9 +102,9 @@ func encodeNumbers(spec []byte, convert func(any) any) []byte {
 // digestSpec returns the hash by which a manager recognizes the spec that it has put, however it is formatted.
 func digestSpec(spec []byte) string { return hashText(Canonical(spec)) }
 
-// hasDigest reports whether digest is that of spec. The sources of release 0.3 and earlier round decimals to a float64.
+// hasDigest reports whether digest is that of spec.
 func hasDigest(spec []byte, digest string) bool {
-	return digest != "" && (digest == digestSpec(spec) || digest == hashText(encodeNumbers(spec, scan.ToFloats)))
+	return digest != "" && (digest == digestSpec(spec) || digest == digestRoundedSpec(spec))
 }
 
 func hashText(text []byte) string {

@@ -22,7 +22,7 @@ const (
 	RunSucceeded   RunResult = "succeeded"
 	RunFailed      RunResult = "failed"
 	RunInterrupted RunResult = "interrupted" // stopped by a shutdown, a crash or the loss of the lock
-	RunClaimed     RunResult = "claimed"     // in the marker of drm exec --once-in; older versions record nothing else
+	RunClaimed     RunResult = "claimed"     // in the marker of drm exec --once-in
 )
 
 // The reasons why a time has no run.
@@ -46,7 +46,7 @@ type Run struct {
 	Result RunResult `json:"result,omitempty"`
 	Error  string    `json:"error,omitempty"`
 
-	Started   time.Time `json:"started,omitzero"` // older versions don't record it
+	Started   time.Time `json:"started,omitzero"` // zero in the records of release 0.3
 	Ended     time.Time `json:"ended,omitzero"`   // zero if the run's process has not recorded a result
 	ExitCode  *int      `json:"exit_code,omitempty"`
 	Triggered bool      `json:"triggered,omitempty"` // an operator has asked for the run
@@ -93,28 +93,16 @@ type ScheduleRecord struct {
 	Rev int64 `json:"-"` // 0 if the record is missing
 }
 
-// storedSchedule is the JSON of a ScheduleRecord. Older versions read and write only Expression and Run.
-type storedSchedule struct {
-	ScheduleRecord
-	Run
-}
-
 // decodeSchedule decodes the record of a schedule, which may be missing or unreadable.
 func decodeSchedule(r cluster.Record) *ScheduleRecord {
-	var stored storedSchedule
-	if json.Unmarshal(r.Value, &stored) != nil {
-		stored = storedSchedule{}
+	s := &ScheduleRecord{}
+	if json.Unmarshal(r.Value, s) != nil {
+		s = &ScheduleRecord{}
+	} else if s.Since.IsZero() {
+		s.adoptLastRun(r.Value)
 	}
-	s := &stored.ScheduleRecord
 	if !r.Deleted {
 		s.Rev = r.Rev
-	}
-	if s.Since.IsZero() && !stored.Due.IsZero() {
-		s.Since = stored.Due
-		if stored.Result != "" {
-			s.addEntry(stored.Run)
-			s.countResult(stored.Run)
-		}
 	}
 	return s
 }

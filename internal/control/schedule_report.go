@@ -117,7 +117,7 @@ func (c *Client) Schedule(ctx context.Context, name string) (Schedule, error) {
 // reportSchedules returns the report of the schedule only, or of all if only is empty.
 func (c *Client) reportSchedules(ctx context.Context, only string) ([]Schedule, error) {
 	records := map[string]*ScheduleRecord{}
-	for _, root := range []string{onceRoot, schedulesRoot} { // older versions record only the marker of --once-in
+	for _, root := range []string{onceRoot, schedulesRoot} { // a job with --once-in may have only its marker
 		err := c.listRange(ctx, lease.Range{Below: root + only, Few: true}, func(r cluster.Record) {
 			if name := strings.TrimPrefix(r.Path, root); only == "" || name == only {
 				records[name] = decodeSchedule(r)

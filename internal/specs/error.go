@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -40,9 +39,6 @@ func (e *SpecError) Says() string {
 	return text.EscapeControls(mask.Text(cmp.Or(e.Field, "the spec") + " " + e.Problem))
 }
 
-// Overlooked reports whether earlier versions accepted the problem. See cluster.IsOverlooked.
-func (e *SpecError) Overlooked() bool { return e.PassedBefore }
-
 // Mistakes is the error that Decode returns. It lists, in text order, all decoding errors or, if the spec could be
 // decoded, all errors that the checks found.
 type Mistakes struct{ All []*SpecError }
@@ -54,19 +50,6 @@ func (m *Mistakes) Error() string {
 		return m.All[0].Error()
 	}
 	return fmt.Sprintf("%d errors (drm validate shows all); %v", len(m.All), m.All[0])
-}
-
-// Overlooked reports whether earlier versions accepted all the problems. See cluster.IsOverlooked.
-func (m *Mistakes) Overlooked() bool { return !slices.ContainsFunc(m.All, isFatal) }
-
-// isFatal reports whether m prevents the spec from running, even if it ran under an earlier version.
-func isFatal(m *SpecError) bool { return !m.PassedBefore }
-
-// mergeErrors appends the tolerated decoding errors to those that the checks found, except for fields already in found.
-func mergeErrors(found, overlooked []*SpecError) []*SpecError {
-	return append(found, slices.DeleteFunc(overlooked, func(m *SpecError) bool {
-		return slices.ContainsFunc(found, func(f *SpecError) bool { return f.Field == m.Field && f.offset == m.offset })
-	})...)
 }
 
 // Unwrap returns all errors, so that errors.As finds the first *SpecError.
@@ -99,15 +82,6 @@ func flattenErrors(err error) (all []*SpecError) {
 // Wrong returns a *SpecError for use in a check, for example of two fields that conflict. Decode adds the position of
 // the field or, if the field is missing, of its parent.
 func Wrong(field, problem string) error { return errorAt(0, field, problem) }
-
-// Overlooked is like Wrong, for a problem that earlier versions accepted. A resource that already runs with it keeps
-// running.
-func Overlooked(field, problem string) error { return toleratedAt(0, field, problem) }
-
-// toleratedAt is like errorAt, for a problem that earlier versions accepted.
-func toleratedAt(at int, field, problem string) error {
-	return &SpecError{offset: at, Field: field, Problem: problem, PassedBefore: true}
-}
 
 // WrongIf returns Wrong(field, problem) if cond is true, and nil otherwise.
 func WrongIf(cond bool, field, problem string) error {

@@ -12,10 +12,8 @@ import (
 // Earlier releases read some bodies differently, and so stored other ids and hashes for them. To deliver nothing again,
 // a poll also reads a page by their rules while the stored state has something of theirs.
 //
-// Up to 0.3, releases believed the charset of the content type, and read XML as with xmlRules.legacy. They drop the
-// record's OwnFrom and Reading when they write it, so their state is recognised after a rollback too. A higher
-// hashVersion would not do, because release 0.3 keeps it until a poll is complete. Their keys and their Content stay in
-// place, in case the resource moves back to one of them.
+// Up to 0.3, releases believed the charset of the content type, and read XML as with xmlRules.legacy. Their state is
+// recognised by a record without OwnFrom and Reading.
 
 // hashVersion is the version of the rules by which ids and hashes are made. A record without it was written by a
 // release that ignored XML namespaces, guessed encodings as for HTML, and hashed all bodies as JSON or as bytes. The

@@ -182,23 +182,14 @@ func (l *lane) restoreCursor(found ledger, now time.Time) (specChanged bool) {
 	return specChanged
 }
 
-// restoreHistory loads the selections and notes. If an older release has held the webhook since they were written, they
-// are out of date, and the history starts at the cursor.
+// restoreHistory loads the selections and notes.
 func (l *lane) restoreHistory(found ledger) {
 	l.notes = notes{byRef: found.notes, refs: slices.Sorted(maps.Keys(found.notes))}
-	if found.history != nil {
-		l.history = *found.history
+	if found.history == nil {
+		l.startHistoryAtCursor(found)
 		return
 	}
-	first := l.spec.newSelection(l.position)
-	if found.cursor != nil {
-		first.Topics = found.cursor.Topics
-	}
-	forgotten := l.position
-	if l.replay != nil {
-		forgotten, first.Masks = l.replay.Taken, []mask{{After: l.replay.Until, Until: l.replay.Taken, Topics: []string{"*"}}}
-	}
-	l.resetHistory(forgotten, first)
+	l.history = *found.history
 }
 
 // resetHistory discards all selections and notes, and starts again with first. The change is written with the next

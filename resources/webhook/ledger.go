@@ -265,22 +265,6 @@ func (l ledger) orphanedIntents() (left []intent) {
 	return left
 }
 
-// inferMatches sets the match of entries that an older release has attempted under the filter of s, if that filter
-// reads the clock and so can't be asked again.
-func (l ledger) inferMatches(s *spec) {
-	if l.history == nil || !readsClock(s.Filter.String()) {
-		return
-	}
-	for _, entries := range l.entries {
-		for ref, e := range entries {
-			if e.Match == "" && e.Attempt > 0 && l.history.hasOnlyRule(s, ref) {
-				e.Match = s.hashRule()
-				entries[ref] = e
-			}
-		}
-	}
-}
-
 // deriveFate returns the fate of an event that is in the log and has no entry in the ledger. Such an event was
 // delivered if a selection includes it and no note overrides that. read loads the event.
 func (l ledger) deriveFate(id string, e eventlog.Listed, read func() (events.Event, error)) (*Delivery, error) {

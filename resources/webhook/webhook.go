@@ -79,6 +79,7 @@
 //	ledger.go                the stored entries
 //	ledger_history.go        the selections, and the ranges that were passed over
 //	ledger_exclusion.go      events that a lazy cursor may have skipped
+//	legacy.go                ledgers of earlier releases
 //	loss.go                  the stored counts of lost events
 //	loss_recorder.go         how trim counts events before it deletes them
 //

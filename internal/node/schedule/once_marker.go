@@ -103,8 +103,8 @@ func (c *onceCall) checkRepeat(ctx context.Context, s *control.ScheduleRecord, a
 	switch {
 	case !s.TriggeredAt.IsZero():
 		deleted = true
-	case s.MarkerLease == 0: // older versions don't record it
-		deleted = age < c.call.Period
+	case s.MarkerLease == 0:
+		deleted = c.wasUnrecordedMarkerDeleted(age)
 	default: // a renewal needs no permission, and the lease has no key to prolong
 		err = c.job.Group.store.Renew(ctx, []cluster.LeaseID{cluster.LeaseID(s.MarkerLease)}, func(ack cluster.Ack) { deleted = ack.TTL > 0 })
 	}

@@ -102,9 +102,7 @@ func (s *Stream) Get(ctx context.Context, ref string) (events.Event, error) {
 	}
 	if m != nil {
 		e := s.toEvent(m)
-		if id == s.fallbackID(m) { // it may have been delivered under this ID before its own was recognized
-			eventlog.AssignID(&e, id)
-		}
+		s.restoreFallbackID(&e, m, id)
 		if e.Ref() == ref {
 			if err := s.checkSubject(ctx, m.Subject); err != nil {
 				return events.Event{}, err

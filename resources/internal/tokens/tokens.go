@@ -263,8 +263,8 @@ func (c *Cache) hasResults() bool {
 // findStoredResult returns the record's access token for a login, which may be missing or have expired.
 func (c *Cache) findStoredResult(l Login) result {
 	token, e := c.record.get(accessToken, l.Secret)
-	if token != "" && l.RefreshToken != "" && e.RefreshAt.IsZero() { // an older release has written the record
-		e.RefreshAt = chooseRefreshTime(0, e.Expires)
+	if token != "" && l.RefreshToken != "" {
+		e.fillRefreshAt()
 	}
 	return result{token: token, expires: e.Expires, ends: e.Ends, refreshAt: e.RefreshAt}
 }

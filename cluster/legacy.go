@@ -1,0 +1,26 @@
+package cluster
+
+import (
+	"errors"
+	"strings"
+)
+
+// isLegacyQuarantine reports whether s is the status with which releases up to 0.2 gave a resource up after 50 failures
+// in a row. Such a resource is retried.
+func (s *Status) isLegacyQuarantine() bool {
+	return s.State == stateQuarantined && strings.HasPrefix(s.Error, "given up after it failed ")
+}
+
+// IsOverlooked reports whether an error from Check concerns only a mistake that earlier versions of the kind accepted:
+// an error in its chain has an Overlooked method that returns true.
+func IsOverlooked(err error) bool {
+	var o interface{ Overlooked() bool }
+	return errors.As(err, &o) && o.Overlooked()
+}
+
+// mayHaveRun reports whether the spec at rev may have been run by an earlier version with laxer validation: it predates
+// this node's first listing, or it arrived with a claim that had an earlier holder. If that holder rejected the spec,
+// its status record shows this, and adoptStatus applies it.
+func (l *Loop) mayHaveRun(h *hold, rev int64) bool {
+	return rev <= l.firstListRev || h.specRev == 0 && h.nextRunChange() != ChangeNew
+}
