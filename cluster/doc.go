@@ -1,5 +1,5 @@
-// Package cluster is drm's engine, which runs each resource on exactly one live node without a leader. Programs use
-// [github.com/drm-cluster/drm].
+// Package cluster is drm's engine, which runs each resource on exactly one live node without a leader. It promises
+// nothing: programs use [github.com/drm-cluster/drm].
 //
 // The engine moves a resource when its node fails, leaves or holds more than its share.
 //

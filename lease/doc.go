@@ -1,4 +1,4 @@
-// Package lease implements cluster.Store on etcd, for drm's own use. Programs connect to etcd with
+// Package lease implements cluster.Store on etcd. It promises nothing: programs connect to etcd with
 // [github.com/drm-cluster/drm].
 //
 // The package knows nothing of drm's protocol beyond [cluster.Store].

@@ -1,5 +1,5 @@
-// Package metrics exports the Prometheus metrics of a node, and of its built-in kinds and sinks. Programs get them from
-// [github.com/drm-cluster/drm.Node.Handler].
+// Package metrics exports the Prometheus metrics of a node, and of its built-in kinds and sinks. It promises nothing:
+// programs get them from [github.com/drm-cluster/drm.Node.Handler].
 //
 // Counters and histograms are updated by cluster events (Observe), etcd requests (Request, WatchRestart), state writes
 // (Wrote) and log lines (CountLogs). Gauges are read at scrape time (Collect). Except in CollectResources, no series is

@@ -1,4 +1,4 @@
-// Package resources assembles the built-in kinds for a node. Programs run them with
+// Package resources assembles the built-in kinds for a node. It promises nothing: programs run them with
 // [github.com/drm-cluster/drm/kinds.Add].
 //
 // Each folder is one kind, and speaks only its protocol. What the kinds share is in internal, from the top down:

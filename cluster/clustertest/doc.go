@@ -1,5 +1,5 @@
-// Package clustertest runs drm's engine without etcd and in virtual time, for drm's own tests. Programs are tested with
-// [github.com/drm-cluster/drm/drmtest].
+// Package clustertest runs drm's engine without etcd and in virtual time, for drm's own tests. It promises nothing:
+// programs are tested with [github.com/drm-cluster/drm/drmtest].
 //
 // The package provides an in-memory cluster.Store with fault injection, and the conformance suite that every
 // cluster.Store must pass ([TestStore]).

@@ -1,6 +1,6 @@
 // Package rates observes each resource that a node holds: its rates, the time of its last message, and, while a client
-// tails it, the messages themselves. The data is in memory and is discarded when the resource's run ends.
-// Programs get it from [github.com/drm-cluster/drm.Node.Handler].
+// tails it, the messages themselves. The data is in memory and is discarded when the resource's run ends. It promises
+// nothing: programs get it from [github.com/drm-cluster/drm.Node.Handler].
 package rates
 
 import (

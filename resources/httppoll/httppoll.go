@@ -1,5 +1,5 @@
-// Package httppoll implements the http_poll kind, which polls an HTTP API and sends new data to a sink. Programs run it
-// with [github.com/drm-cluster/drm/kinds.Add].
+// Package httppoll implements the http_poll kind, which polls an HTTP API and sends new data to a sink. It promises
+// nothing: programs run it with [github.com/drm-cluster/drm/kinds.Add].
 //
 //	timer ─▶ request, with ETag and cursor ─▶ page ─▶ items not delivered before ─▶ sink ─▶ record: ETag, cursor, items
 //	  ▲                                        │ next page

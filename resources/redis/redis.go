@@ -1,5 +1,5 @@
-// Package redis implements the kind that sends the messages of Redis channels, a stream or a list to a sink. Programs
-// run it with [github.com/drm-cluster/drm/kinds.Add].
+// Package redis implements the kind that sends the messages of Redis channels, a stream or a list to a sink. It
+// promises nothing: programs run it with [github.com/drm-cluster/drm/kinds.Add].
 //
 //	pubsub, pattern, sharded                                      stream
 //	resource ─┐ subscribes                                        resource: cursor in etcd

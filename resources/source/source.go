@@ -1,4 +1,4 @@
-// Package source implements the kind that manages other resources. Programs run it with
+// Package source implements the kind that manages other resources. It promises nothing: programs run it with
 // [github.com/drm-cluster/drm/kinds.Add].
 //
 // A source polls a URL for a list of entries, creates or updates a resource for each, and removes those that are no

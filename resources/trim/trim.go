@@ -1,5 +1,5 @@
-// Package trim implements the kind that deletes old events and the state of removed resources. Programs run it with
-// [github.com/drm-cluster/drm/kinds.Add].
+// Package trim implements the kind that deletes old events and the state of removed resources. It promises nothing:
+// programs run it with [github.com/drm-cluster/drm/kinds.Add].
 //
 // There is one such resource, trim/topics, which one node holds like any other.
 //

@@ -1,5 +1,5 @@
-// Package webhook implements the kind that calls a URL once for each event of some topics. Programs run it with
-// [github.com/drm-cluster/drm/kinds.Add].
+// Package webhook implements the kind that calls a URL once for each event of some topics. It promises nothing:
+// programs run it with [github.com/drm-cluster/drm/kinds.Add].
 //
 //	topics ─▶ source ▶ lane ──intent──▶ ledger ──▶ POST ──outcome──▶ lane ──▶ ledger
 //	                   ▲                                             │ waiting, in doubt, dead

@@ -1,5 +1,5 @@
-// Package websocket implements the kind that keeps a WebSocket connection open, and sends its messages to a sink.
-// Programs run it with [github.com/drm-cluster/drm/kinds.Add].
+// Package websocket implements the kind that keeps a WebSocket connection open, and sends its messages to a sink. It
+// promises nothing: programs run it with [github.com/drm-cluster/drm/kinds.Add].
 //
 //	turn ──▶ dial ──▶ handshake ──▶ subscribe ──▶ read … ──▶ closed, silent, too big … ──▶ wait (jitter) ──▶ turn
 //	          │ refused              or resume     │ message                                   ▲

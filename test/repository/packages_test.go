@@ -15,8 +15,8 @@ import (
 // userPackageLink matches a doc link to drm, kinds or drmtest, or to one of their names.
 var userPackageLink = regexp.MustCompile(`\[github\.com/drm-cluster/drm(/kinds|/drmtest)?(\.\w+)*\]`)
 
-// A list of packages shows only the first sentence of each, so that says what the package does. Few are meant for users,
-// and each of the others names in its first paragraph the package that a user wants instead.
+// A list of packages shows only the first sentence of each, so that says what the package does. Four are meant for users.
+// Each of the others says in its first paragraph that it promises nothing, and names the package to use instead.
 func TestPackagesSayWhatTheyDo(t *testing.T) {
 	for dir, comment := range readPublicPackageComments(t) {
 		paragraph, _, _ := strings.Cut(comment, "\n\n")
@@ -24,9 +24,9 @@ func TestPackagesSayWhatTheyDo(t *testing.T) {
 		if dir != "." && (!strings.HasPrefix(paragraph, "Package "+path.Base(dir)+" ") || strings.Contains(paragraph, path.Base(dir)+" is for ")) {
 			t.Errorf("%s: the package comment begins %q, want its name and what it does", dir, paragraph)
 		}
-		needsNoLink := slices.Contains([]string{".", "kinds", "drmtest"}, dir) || strings.HasPrefix(dir, "test/")
-		if !needsNoLink && !userPackageLink.MatchString(paragraph) {
-			t.Errorf("%s: the package comment begins %q, want a doc link to drm, kinds or drmtest there", dir, paragraph)
+		needsNoLink := slices.Contains([]string{".", "kinds", "events", "drmtest"}, dir) || strings.HasPrefix(dir, "test/")
+		if !needsNoLink && !(strings.Contains(paragraph, "promises nothing") && userPackageLink.MatchString(paragraph)) {
+			t.Errorf("%s: the package comment begins %q, want that it promises nothing, and a doc link to drm, kinds or drmtest", dir, paragraph)
 		}
 	}
 }
