@@ -68,7 +68,7 @@ func TestScheduleProblems(t *testing.T) {
 			`{"expression":"once in 1h0m0s","since":"1999-01-01T00:00:00Z","runs":[{"first":"2000-01-01T01:00:00Z","result":"skipped"},` + running + `]}`,
 			"", 61, "troubled [overrun]",
 		},
-		"unknown time zone": {`{"expression":"CRON_TZ=Mars/Olympus @daily","due":"2000-01-01T00:00:00Z"}`, "", 0, "unknown []"},
+		"unknown time zone": {`{"expression":"CRON_TZ=Mars/Olympus @daily","due":"2000-01-01T00:00:00Z"}`, `{"expression":"CRON_TZ=Mars/Olympus @daily"}`, 0, "unknown []"},
 		"unreadable":        {`garbage`, process, 0, "troubled [record]"},
 		"ahead":             {`{"expression":"@hourly","since":"2001-01-01T00:00:00Z"}`, process, 0, "troubled [record]"},
 	} {

@@ -40,7 +40,7 @@ type admissionKey struct{}
 
 // WithAdmission returns a context for publishing, which says whether backpressure has admitted the events.
 func WithAdmission(ctx context.Context, isAdmitted bool) context.Context {
-	//nolint:forbidigo // Publisher.Publish is released
+	//nolint:forbidigo // it passes through the callbacks that wrap Publisher.Publish
 	return context.WithValue(ctx, admissionKey{}, isAdmitted)
 }
 

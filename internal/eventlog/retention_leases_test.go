@@ -111,18 +111,16 @@ func TestEventsThatTrimDeletesHaveNoLease(t *testing.T) {
 	t.Parallel()
 	endpoints := etcdtest.Start(t).Endpoints()
 	const (
-		trims   = `{"reads":["event/2","event/3"],"kinds":["trim"]}`
-		library = `{"reads":["event/2","event/3"],"kinds":["shop"]}`
-		older   = `{"reads":["event/2"],"kinds":["trim"]}`
+		trims   = `{"kinds":["trim"]}`
+		library = `{"kinds":["shop"]}`
 		spec    = "resources/trim/topics"
 	)
 	for name, keys := range map[string][]string{
-		"trimmed":    {spec, "{}", "nodes/a", trims, "nodes/b", library},
-		"paused":     {spec, `{"paused":true}`, "nodes/a", trims},
-		"no-spec":    {"nodes/a", trims},
-		"no-node":    {spec, "{}"},
-		"no-kind":    {spec, "{}", "nodes/a", library},
-		"older-node": {spec, "{}", "nodes/a", older, "nodes/b", trims},
+		"trimmed": {spec, "{}", "nodes/a", trims, "nodes/b", library},
+		"paused":  {spec, `{"paused":true}`, "nodes/a", trims},
+		"no-spec": {"nodes/a", trims},
+		"no-node": {spec, "{}"},
+		"no-kind": {spec, "{}", "nodes/a", library},
 	} {
 		s := openStore(t, endpoints, func(c *lease.Config) { c.Prefix = "/" + name + "/" })
 		statetest.Put(t, s, keys...)

@@ -109,7 +109,7 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "Stored digests stay valid.", broken: "the digests of older sources are unknown",
-		edits: []edit{{"internal/control/same.go", " || digest == hashText(encodeNumbers(spec, scan.ToFloats))", ""}},
+		edits: []edit{{"internal/control/same.go", " || digest == digestRoundedSpec(spec)", ""}},
 		in:    "resources/source", test: "TestOlderOwnerRecord", output: `no longer listed`,
 	},
 	{

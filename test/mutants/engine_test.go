@@ -29,7 +29,7 @@ var engineMutants = []mutant{
 	},
 	{
 		rule: "A spec that only earlier versions accepted is rejected when it is put.", broken: "a new legacy spec runs with a warning",
-		edits: []edit{{"hold.go", "return rev <= l.firstListRev || h.specRev == 0 && h.nextRunChange() != ChangeNew", "return rev > 0"}},
+		edits: []edit{{"legacy.go", "return rev <= l.firstListRev || h.specRev == 0 && h.nextRunChange() != ChangeNew", "return rev > 0"}},
 		test:  "TestLegacySpecKeepsRunningWithAWarning", output: `of the new one is noted`,
 	},
 	{

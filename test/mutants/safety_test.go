@@ -88,14 +88,14 @@ var containMutants = []mutant{
 	},
 	{
 		rule: "One node's takeover setting doesn't slow the failover of another.", broken: "a node that fails over at expiry monitors no peer",
-		edits: []edit{{"takeover.go", "	if m.busy || p == nil ||", "	if l.cfg.Slack < 0 || m.busy || p == nil ||"}},
+		edits: []edit{{"takeover.go", "	if m.busy || p == nil", "	if l.cfg.Slack < 0 || m.busy || p == nil"}},
 		test:  "TestTakeoverAtExpiry", output: `are not as they should be`,
 	},
 	{
 		rule: "One node's takeover setting doesn't slow the failover of another.", broken: "a node that expires hides the next",
 		edits: []edit{
 			{"takeover.go", "case p.Silence == 0 || p.id == id:", "case p.id == id:"},
-			{"takeover.go", "	if m.busy || p == nil ||", "	if m.busy || p == nil || p.Silence == 0 ||"},
+			{"takeover.go", "	if m.busy || p == nil", "	if m.busy || p == nil || p.Silence == 0"},
 		},
 		test: "TestTakeoverAtExpiry", output: `are not as they should be`,
 	},

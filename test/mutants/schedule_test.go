@@ -99,7 +99,7 @@ var scheduleMutants = []mutant{
 	},
 	{
 		rule: "A period of --once-in has one run.", broken: "an older version's expired marker counts as deleted",
-		edits: []edit{{"internal/node/schedule/once_marker.go", "age < c.call.Period", "age > 0"}},
+		edits: []edit{{"internal/node/schedule/legacy.go", "age < c.call.Period", "age > 0"}},
 		in:    "internal/node/schedule", test: "TestOnceReadsTheKeysOfOlderVersions", output: `the call runs`,
 	},
 	{

@@ -96,7 +96,7 @@ func TestEventIsPublishedInEveryFormat(t *testing.T) {
 	}{
 		"plain":      {`{"n":1}`, []string{asJSON, "Idempotency-Key: plain"}, `"data":{"n":1}`},
 		"binary":     {"…", []string{"Content-Type: text/plain", "ce-id: binary", "ce-type: order.paid", "ce-shard: 7", "ce-subject: caf%C3%A9"}, `"type":"order.paid","subject":"café","datacontenttype":"text/plain","shard":"7","data":"…"`},
-		"structured": {`{"specversion":"1.0","id":"structured","source":"/shop","type":"t","rank":3,"data":{"n": 2}}`, []string{asEvent}, `"source":"/shop","rank":"3","data":{"n": 2}`},
+		"structured": {`{"specversion":"1.0","id":"structured","source":"/shop","type":"t","rank":3,"data":{"n": 2}}`, []string{asEvent}, `"source":"/shop","rank":3,"data":{"n": 2}`},
 		"empty":      {``, []string{asJSON, "ce-specversion: 1.0", "ce-id: empty", `ce-type: "in \"quotes\""`}, `"type":"in \"quotes\"","datacontenttype":"application/json","time"`},
 		"unset":      {`{"specversion":"1.0","id":"unset","subject":null,"time":"2016-12-31t23:59:60z","correlationidofthecustomer":"v","data":null}`, []string{asEvent}, `"correlationidofthecustomer":"v","data":null,"time":"2017-01-01T00:00:00Z"`},
 		"base64":     {`{"specversion":"1.0","id":"base64","data_base64":"/w=="}`, []string{asEvent}, `"datacontenttype":"application/octet-stream","data_base64":"/w=="`},

@@ -99,7 +99,7 @@ func TestDefaultHeaders(t *testing.T) {
 		`, "method": "POST", "body": "{}", "headers": {"user-agent": "mine", "content-type": "x/y"}`: "mine x/y",
 	} {
 		p, _ := open(t, s.URL, fields)
-		if _, err := p.Ask(t.Context(), Question{URL: s.URL}); err != nil {
+		if _, err := p.Ask(t.Context(), Question{URL: s.URL, Body: []byte(p.spec.Body)}); err != nil {
 			t.Fatal(err)
 		}
 		if got := s.lastHeader().Get("User-Agent") + " " + s.lastHeader().Get("Content-Type"); got != want {
