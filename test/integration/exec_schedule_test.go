@@ -92,7 +92,7 @@ func TestExecOnceIn(t *testing.T) {
 func TestExecOnceInSharesItsPeriodWithTheLastRelease(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
-	w, released := newExecWorld(t), buildRelease(t, "0ffba71")
+	w, released := newExecWorld(t), buildLastRelease(t)
 	w.startScript(`old() { `+released+` exec job --once-in 1h -- echo old; }; new() { drm exec job --once-in 1h -- echo new; }
 		again() { drm trigger schedule/job >/dev/null; }
 		old; new; again; new; old; again; old; new`).expectExit(0, "old\nnew\nold", "")

@@ -25,20 +25,14 @@ type serviceHost struct {
 	service *execScript
 }
 
-// newServiceHost returns a host without a program, whose node uses the etcd at endpoint. Its env file is prepared for
-// release as docs/upgrades.md describes.
-func newServiceHost(w execWorld, id, endpoint, release string) *serviceHost {
+// newServiceHost returns a host without a program, whose node uses the etcd at endpoint.
+func newServiceHost(w execWorld, id, endpoint string) *serviceHost {
 	w.t.Helper()
 	h := &serviceHost{w: w, dir: filepath.Join(w.Dir, id), address: ports.Take(w.t, "127.0.0.1")}
 	w.must(os.MkdirAll(filepath.Join(h.dir, "secrets"), 0o700))
 	settings := strings.NewReplacer("127.0.0.1:2379", endpoint, "#DRM_LISTEN=", "DRM_LISTEN=", "#DRM_NODE=", "DRM_NODE="+id).
 		Replace(readSystemdFile(w.t, "drm.env"))
-	settings += fmt.Sprintf("DRM_EGRESS_ALLOW_LOOPBACK=true\nDRM_TTL=%s\n", ttl)
-	if release == oldestRelease {
-		settings = strings.Replace(settings, "DRM_SECRET_DIR=", "#", 1)
-	} else {
-		settings += fmt.Sprintf("DRM_WAIT_FOR_ETCD=%s\n", waitTimeout)
-	}
+	settings += fmt.Sprintf("DRM_EGRESS_ALLOW_LOOPBACK=true\nDRM_TTL=%s\nDRM_WAIT_FOR_ETCD=%s\n", ttl, waitTimeout)
 	w.must(os.WriteFile(filepath.Join(h.dir, "drm.env"), []byte(h.localize(settings)), 0o600))
 	return h
 }
@@ -74,14 +68,11 @@ func (h *serviceHost) restartService() {
 	h.service = h.startScript("exec " + findUnitSetting(readSystemdFile(h.w.t, "drm.service"), "ExecStart") + " >/dev/null")
 }
 
-// upgradePages has the page of each section that startCommands can start.
-var upgradePages = map[string]string{"Upgrade": "upgrades.md", "Rollback": "reference/upgrades.md"}
-
-// startCommands starts the commands of a section of the manual, with limit in the place of their two minutes. It
+// startCommands starts the manual's commands for one node, with limit in the place of their two minutes. It
 // returns once they have restarted the service.
-func (h *serviceHost) startCommands(section string, limit time.Duration) *execScript {
+func (h *serviceHost) startCommands(limit time.Duration) *execScript {
 	h.w.t.Helper()
-	commands := manual.ReadBlocks(h.w.t, upgradePages[section], section, 1)[0]
+	commands := manual.ReadBlocks(h.w.t, "upgrades.md", "Upgrade", 1)[0]
 	script := h.startScript(strings.Replace(commands, " 120 ", fmt.Sprintf(" %.0f ", limit.Seconds()), 1))
 	script.awaitStderr("^restart drm\n")
 	h.restartService()
@@ -89,43 +80,32 @@ func (h *serviceHost) startCommands(section string, limit time.Duration) *execSc
 	return script
 }
 
-// The manual's commands upgrade a cluster of each release and roll it back, and its resources run after every step.
+// The manual's commands upgrade a cluster of the last release and roll it back, and its resources run after every step.
 func TestManualUpgradeAndRollback(t *testing.T) {
 	t.Parallel()
-	long.SkipUnlessLong(t) // each release is compiled for this test
-	for _, release := range fleet.Releases {
-		t.Run(release, func(t *testing.T) {
-			t.Parallel()
-			const sockets = 6
-			released := buildRelease(t, release)
-			w := newExecWorld(t)
-			hosts := make([]*serviceHost, 2)
-			for i := range hosts {
-				hosts[i] = newServiceHost(w, nodeID(i), w.Client.Endpoints()[0], release)
-			}
-			w.putResources(0, sockets)
-			// The first step only starts the cluster.
-			for _, step := range []struct{ section, program string }{
-				{"Rollback", released}, {"Upgrade", locateDrm()}, {"Rollback", released},
-			} {
-				for _, h := range hosts {
-					h.installProgram(step.program)
-					h.startCommands(step.section, waitTimeout).expectExit(0, "ok", "(?s).*")
-					w.awaitAllHeld(sockets)
-				}
-			}
-		})
+	long.SkipUnlessLong(t) // the release is compiled for this test
+	const sockets = 6
+	released := buildLastRelease(t)
+	w := newExecWorld(t)
+	hosts := make([]*serviceHost, 2)
+	for i := range hosts {
+		hosts[i] = newServiceHost(w, nodeID(i), w.Client.Endpoints()[0])
+	}
+	w.putResources(0, sockets)
+	for _, program := range []string{released, locateDrm(), released} { // the first only starts the cluster
+		for _, h := range hosts {
+			h.installProgram(program)
+			h.startCommands(waitTimeout).expectExit(0, "ok", "(?s).*")
+			w.awaitAllHeld(sockets)
+		}
 	}
 }
 
 func TestManualRestartFailsIfTheNodeIsNeverReady(t *testing.T) {
 	t.Parallel()
-	w := newExecWorld(t)
-	for i, section := range []string{"Upgrade", "Rollback"} {
-		h := newServiceHost(w, nodeID(i), ports.Take(t, "127.0.0.1"), "") // no etcd listens there
-		h.installProgram(locateDrm())
-		h.startCommands(section, 2*time.Second).expectExit(124, "", "(?s).*timeout: sending signal TERM.*")
-	}
+	h := newServiceHost(newExecWorld(t), nodeID(0), ports.Take(t, "127.0.0.1")) // no etcd listens there
+	h.installProgram(locateDrm())
+	h.startCommands(2*time.Second).expectExit(124, "", "(?s).*timeout: sending signal TERM.*")
 }
 
 func TestManualListsTheTestedReleases(t *testing.T) {

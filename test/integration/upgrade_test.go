@@ -16,31 +16,58 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/fleet"
 	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
-// oldestRelease is the oldest release from which users may upgrade.
-const oldestRelease = "fab449e"
-
-// A cluster under load is rolled from each release to this version, and back. No resource is held twice, and each
-// version continues from the state that the other stored.
+// A cluster under load is rolled from the last release to this version, and back. On each way, the first replaced node
+// loses its machine, and a node of the other version takes over before the leases expire. No resource is held twice,
+// and each version continues from the state that the other stored.
 func TestRoll(t *testing.T) {
 	t.Parallel()
-	long.SkipUnlessLong(t) // each release is compiled for this test
-	for _, release := range fleet.Releases {
-		t.Run(release, func(t *testing.T) {
-			t.Parallel()
-			rollCluster(t, release)
+	long.SkipUnlessLong(t) // the release is compiled for this test
+	const sockets, nodes = 60, 3
+	released := buildLastRelease(t)
+	w := newWorld(t, etcdtest.Start(t).Endpoints())
+	w.Program = released
+	w.populate(nodes, sockets)
+	live := slices.Clone(w.Nodes())
+	l := w.startLoad()
+	w.must(w.Put(w.ctx, websocketPath(resourceID(0)), `{"url": 1}`)) // its last good spec keeps running
+	restart := func(i int) {
+		w.awaitAllHeld(sockets)
+		live[i] = w.start(live[i].ID)
+		w.eventually("the node that has joined bears a part", func() (bool, string) {
+			held, err := w.CountClaims(w.ctx)
+			w.must(err)
+			return held[live[i].ID] > sockets/nodes/2, fmt.Sprint(held)
 		})
 	}
+	for _, next := range []string{locateDrm(), released} {
+		w.Program = next
+		for i := range nodes {
+			live[i].Supervisor.Signal(syscall.SIGTERM)
+			w.expectNodeExit(live[i], 0)
+			if restart(i); i == 0 {
+				// The last node monitors the first. It takes over early only once it has known etcd's leader for 22 s, and
+				// the loss takes 12 s to prove. These events take another 12 s.
+				w.awaitPosts(l.r, fmt.Sprint("/events e", l.sent.Load()+1200), 1)
+				w.expectEarlyTakeover(live[i], sockets)
+				restart(i)
+			}
+		}
+	}
+	l.verify(2 * (nodes + 1))
 }
 
-// buildRelease returns the path of the program of a release. It skips the test in a clone without that commit.
-func buildRelease(t *testing.T, release string) string {
+// buildLastRelease returns the path of the last release's program. It skips the test in a clone without that commit.
+func buildLastRelease(t *testing.T) string {
 	t.Helper()
-	program, err := fleet.BuildOf(release, t.TempDir(), long.RaceFlags()...)
+	program, err := fleet.BuildOf(fleet.LastRelease, t.TempDir(), long.RaceFlags()...)
 	if errors.Is(err, fleet.ErrNoHistory) {
 		t.Skip(err)
 	}
@@ -50,34 +77,19 @@ func buildRelease(t *testing.T, release string) string {
 	return program
 }
 
-// rollCluster starts a cluster of release, replaces its nodes one by one with this version, and then rolls them back.
-func rollCluster(t *testing.T, release string) {
-	before := buildRelease(t, release)
-	const sockets, nodes = 60, 3
-	w := newWorld(t, etcdtest.Start(t).Endpoints())
-	w.Program = before
-	if release == oldestRelease { // that release has no --wait-for-etcd
-		w.Flags = slices.DeleteFunc(w.Flags, func(f string) bool { return f == fleet.WaitForEtcdFlag })
-	}
-	w.populate(nodes, sockets)
-	l := w.startLoad()
-	w.must(w.Put(w.ctx, websocketPath(resourceID(0)), `{"url": 1}`)) // its last good spec keeps running
-	for _, next := range []string{locateDrm(), before} {
-		w.Program = next
-		for range nodes {
-			leaver := w.node(len(w.Nodes()) - nodes)
-			leaver.Supervisor.Signal(syscall.SIGTERM)
-			w.expectNodeExit(leaver, 0)
-			w.awaitAllHeld(sockets)
-			w.start(leaver.ID)
-			w.eventually("the node that has joined bears a part", func() (bool, string) {
-				held, err := w.CountClaims(w.ctx)
-				w.must(err)
-				return held[leaver.ID] > sockets/nodes/2, fmt.Sprint(held)
-			})
+// expectEarlyTakeover ends the machine of n, and waits until the other nodes hold all of the given number of resources.
+// One of them must mark the key of n as over before its lease expires.
+func (w *world) expectEarlyTakeover(n *fleet.Node, resources int) {
+	w.t.Helper()
+	lost, at := w.heldBy(n.ID), time.Now()
+	n.KillBoth()
+	w.awaitKeys("the end of "+n.ID, w.Prefix+cluster.NodePath(n.ID), func(keys map[string]string) bool {
+		if len(keys) == 0 {
+			w.t.Errorf("the key of %s has expired, want a peer to mark it as over before", n.ID)
 		}
-	}
-	l.verify(2 * nodes)
+		return len(keys) == 0 || strings.Contains(fmt.Sprint(keys), `"over":`)
+	})
+	w.awaitReconnect(lost, resources, at)
 }
 
 // load generates events for a webhook and items for a poll.
@@ -129,12 +141,19 @@ func (w *world) startLoad() *load {
 
 var itemInBody = regexp.MustCompile(`"item": ?(\d+)`)
 
-// verify stops the load, and checks that everything arrived exactly once. As an exception, one item in flight to the
-// sink may be repeated for each of the given stops.
+// verify stops the load, and checks that everything arrived exactly once. As exceptions, an event in flight on a lost
+// machine may be in doubt instead, and one item in flight to the sink may be repeated for each of the given stops.
 func (l *load) verify(stops int) {
 	l.w.t.Helper()
 	l.stop()
 	sent, listed := int(l.sent.Load()), int(l.listed.Load())
+	doubts, err := l.w.Client.Get(l.w.ctx, l.w.Prefix+"state/webhook/events/doubt/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
+	l.w.must(err)
+	inDoubt := map[string]bool{}
+	for _, kv := range doubts.Kvs {
+		_, id, _ := strings.Cut(string(kv.Key), "~t~")
+		inDoubt[id] = true
+	}
 	items := func() map[string]int {
 		came := map[string]int{}
 		for name, bodies := range l.r.bodies {
@@ -148,7 +167,7 @@ func (l *load) verify(stops int) {
 	}
 	l.w.awaitReceiver(l.r, fmt.Sprintf("%d events and %d items", sent, listed), func() bool {
 		for n := 1; n <= sent; n++ {
-			if l.r.posts[fmt.Sprintf("/events e%d", n)] == 0 {
+			if l.r.posts[fmt.Sprintf("/events e%d", n)] == 0 && !inDoubt[fmt.Sprint("e", n)] {
 				return false
 			}
 		}
@@ -168,5 +187,5 @@ func (l *load) verify(stops int) {
 	if again > stops {
 		l.w.t.Errorf("%d items came again, after %d stops", again, stops)
 	}
-	l.w.t.Logf("%d events and %d items came, %d of these again", sent, listed, again)
+	l.w.t.Logf("%d events came or are in doubt (%d), and %d items came, %d of these again", sent, len(inDoubt), listed, again)
 }

@@ -48,6 +48,9 @@ var ErrNoHistory = errors.New("the commit is not in this repository; git fetch -
 // Releases are the commits of the releases in docs/upgrades.md, from 0.1 on.
 var Releases = []string{"fab449e", "698f37b", "69f4c37", "0ffba71", "447d8bf", "cbef05a", "5fef99d"}
 
+// LastRelease is the only release with which this version shares a cluster.
+var LastRelease = Releases[len(Releases)-1]
+
 // BuildOf is like Build, but uses the sources of an earlier commit.
 func BuildOf(commit, dir string, flags ...string) (string, error) {
 	sources, unlock, err := builddir.Lock("drm-" + commit) // a fixed path, because the build cache is keyed by it
