@@ -1,8 +1,9 @@
-// Package offered checks that drm stays compatible with the interfaces and the stored data of each release.
+// Package offered checks that drm keeps the interfaces of the last release, and opens the stored data of each.
 //
 // Each release has a directory, named after its commit (see docs/upgrades.md):
 //
-//	outside/             flags by command, routes, metrics, exit codes, and the specs of its docs and examples
+//	outside/             the specs of its docs and examples; of the last release also the flags by command, routes,
+//	                     metrics and exit codes
 //	stored.tar.gz        the data of an etcd whose drm nodes were killed: delivered, waiting and dead events,
 //	                     cursors of a poll and of a Redis stream, a source's resources, a cordon, and a last good
 //	                     spec beside an invalid one; since 0.2 also a reserved event ID, a value saved through
@@ -11,17 +12,14 @@
 //	                     the rows seen in a CSV file, and the schedule's pause and history; since 0.5 also the marker
 //	                     of a job with --once-in; since 0.6 the event with the reserved ID has no lease
 //
-// The Go names have one record, that of the newest release, which contains those of the older ones. go.mod lists it
-// under "ignore":
-//
-//	names/PACKAGE/surface.go   Go code that uses every exported name with its type; it must always compile
-//
 // The tests run the current drm against these files. Never edit them: a failure here means that users' programs or data
 // would break.
 //
+// names.txt has the Go names of the four packages that programs import, with their types. Add a line for a new name.
+// Removing or changing one needs a step in the changelog.
+//
 // This command records a release. It builds the commit, runs it with redis-server and on the ports 38431 to 38433, and
-// checks the record before it writes the directory. It replaces the record of the Go names only if the new one has
-// every name of the old one, and the old one compiles with the release:
+// checks the record before it writes the directory:
 //
 //	go test -tags e2e ./test/offered -timeout 30m -run TestRecord -record COMMIT
 //

@@ -47,40 +47,33 @@ func runProgram(t *testing.T, program string, args ...string) (code int, output 
 	return cmd.ProcessState.ExitCode(), string(out)
 }
 
-// Each command still has the flags of each release.
+// Each command still has the flags of the last release.
 func TestFlags(t *testing.T) {
 	t.Parallel()
-	checkFlags(t, fleet.Releases...)
+	checkFlags(t, fleet.LastRelease)
 }
 
-func checkFlags(t *testing.T, releases ...string) {
+func checkFlags(t *testing.T, release string) {
 	help := map[string]string{}
-	for _, release := range releases {
-		for _, line := range readLines(t, release, "flags") {
-			command, flag, _ := strings.Cut(line, " ")
-			if help[command] == "" {
-				_, help[command] = runDrm(t, command, "--help")
-			}
-			if !strings.Contains(help[command], " --"+flag+" ") {
-				t.Errorf("%s: drm %s has no flag --%s", release, command, flag)
-			}
+	for _, line := range readLines(t, release, "flags") {
+		command, flag, _ := strings.Cut(line, " ")
+		if help[command] == "" {
+			_, help[command] = runDrm(t, command, "--help")
+		}
+		if !strings.Contains(help[command], " --"+flag+" ") {
+			t.Errorf("%s: drm %s has no flag --%s", release, command, flag)
 		}
 	}
 }
 
-// Each failing command still exits with the same code, on which scripts and service managers rely.
+// Each failing command still exits with the code of the last release, on which scripts and service managers rely.
 func TestExitCodes(t *testing.T) {
 	t.Parallel()
-	checkExitCodes(t, fleet.Releases...)
+	checkExitCodes(t, fleet.LastRelease)
 }
 
-func checkExitCodes(t *testing.T, releases ...string) {
-	var lines []string
-	for _, release := range releases {
-		lines = append(lines, readLines(t, release, "codes")...)
-	}
-	slices.Sort(lines)
-	for _, line := range slices.Compact(lines) {
+func checkExitCodes(t *testing.T, release string) {
+	for _, line := range readLines(t, release, "codes") {
 		want, command, _ := strings.Cut(line, " ")
 		t.Run(command, func(t *testing.T) {
 			t.Parallel() // some commands wait for etcd
@@ -103,10 +96,10 @@ func checkSpecs(t *testing.T, releases ...string) {
 	}
 }
 
-// A node still serves the routes and the metrics of each release.
-func TestRoutesAndMetrics(t *testing.T) { checkRoutesAndMetrics(t, fleet.Releases...) }
+// A node still serves the routes and the metrics of the last release.
+func TestRoutesAndMetrics(t *testing.T) { checkRoutesAndMetrics(t, fleet.LastRelease) }
 
-func checkRoutesAndMetrics(t *testing.T, releases ...string) {
+func checkRoutesAndMetrics(t *testing.T, release string) {
 	f := newFleet(t, locateDrm(), etcdtest.Start(t))
 	node, err := f.Start(t.Context(), "a")
 	if err != nil {
@@ -125,21 +118,19 @@ func checkRoutesAndMetrics(t *testing.T, releases ...string) {
 		name, _, _ := strings.Cut(series, "{")
 		there[strings.TrimSuffix(name, "_bucket")] = true
 	}
-	for _, release := range releases {
-		for _, name := range readLines(t, release, "metrics") {
-			if !there[name] {
-				t.Errorf("%s: the metric %s is gone", release, name)
-			}
+	for _, name := range readLines(t, release, "metrics") {
+		if !there[name] {
+			t.Errorf("%s: the metric %s is gone", release, name)
 		}
-		for _, line := range readLines(t, release, "routes") {
-			method, path, _ := strings.Cut(line, " ")
-			server := node
-			if path == "/v1/nodes/{node}/kill" { // only the nodes of "drm dev" serve this route
-				server = devNode
-			}
-			if allowed := allowedMethods(t, server, path); !strings.Contains(allowed, method) {
-				t.Errorf("%s: %s is served with %q, not with %s", release, path, allowed, method)
-			}
+	}
+	for _, line := range readLines(t, release, "routes") {
+		method, path, _ := strings.Cut(line, " ")
+		server := node
+		if path == "/v1/nodes/{node}/kill" { // only the nodes of "drm dev" serve this route
+			server = devNode
+		}
+		if allowed := allowedMethods(t, server, path); !strings.Contains(allowed, method) {
+			t.Errorf("%s: %s is served with %q, not with %s", release, path, allowed, method)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func TestStoredOpensWhole(t *testing.T) {
 	for _, release := range fleet.Releases {
 		t.Run(release, func(t *testing.T) {
 			// Each release waits 10 s for its nodes' leases to expire, one after the other: their specs name the same port.
-			if release != fleet.Releases[len(fleet.Releases)-1] { // its data has the most formats
+			if release != fleet.LastRelease { // its data has the most formats
 				long.SkipUnlessLong(t)
 			}
 			checkArchive(t, release)
