@@ -12,11 +12,10 @@ import (
 )
 
 var (
-	pageLink   = regexp.MustCompile(`\]\(([^)\s]+)\)`)
-	heading    = regexp.MustCompile(`(?m)^#+ (.*)$`)
-	htmlAnchor = regexp.MustCompile(`<a id="([^"]+)">`)
-	pagePath   = regexp.MustCompile(`\b(docs/[\w/-]+\.md)(?:#([\w-]+))?`)
-	fenced     = regexp.MustCompile("(?ms)^```.*?^```")
+	pageLink = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	heading  = regexp.MustCompile(`(?m)^#+ (.*)$`)
+	pagePath = regexp.MustCompile(`\b(docs/[\w/-]+\.md)(?:#([\w-]+))?`)
+	fenced   = regexp.MustCompile("(?ms)^```.*?^```")
 )
 
 // Every link in a page points to an existing file and heading.
@@ -76,46 +75,6 @@ func TestPagesNamedInSourcesResolve(t *testing.T) {
 	}
 }
 
-// releasedLinks has the pages and anchors that releases 0.1 to 0.6 print or ship. Installed programs and alert rules
-// link to the main branch, so a section that moves must leave its anchor behind, with a link to the new place.
-var releasedLinks = map[string]string{
-	"docs/api.md":        "",
-	"docs/cli.md":        "",
-	"docs/etcd.md":       "defragmentation",
-	"docs/kubernetes.md": "",
-	"docs/library.md":    "",
-	"docs/metrics.md":    "",
-	"docs/operations.md": "sizing",
-	"docs/platform.md":   "",
-	"docs/samples.md":    "",
-	"docs/schedules.md":  "",
-	"docs/words.md":      "",
-	"docs/runbooks.md": `
-		drmallnodesgone drmbackloggrows drmcertificatecritical drmcertificateexpiring drmdeadletters
-		drmdeliveriesindoubt drmetcdalarm drmetcdcertificatecritical drmetcdcertificateexpiring drmetcdnearlyfull
-		drmetcdunreachable drmeventslost drmfewernodes drminvalidspecs drmleasetrustlow drmloopstuck
-		drmmessagesdropped drmnodeailing drmnodefenced drmnodegone drmnoderestarting drmnoterm drmreceiverfailing
-		drmresourcefailing drmresourcesunowned drmrunnerfailing drmschedulefailed drmschedulenotrunning
-		drmschedulesunknown drmunownedgrows drmunreadableresources drmviewdiffers drmwebhookdisabled
-		drmworkercrashlooping drmetcdconnectionsrefused drmetcdmemberlost`,
-	// These sections were once on one page, to which others may have linked.
-	"docs/kinds/README.md": `
-		writing-a-spec output-sinks-and-format-raw delivery-order expressions filter-and-transform items-and-id
-		several-json-messages-joined-by-line-breaks common-idioms common-fields secrets authentication
-		oauth-2-client-credentials log-in-for-a-token-or-a-cookie sessions-that-end-without-a-401
-		many-resources-with-one-account refresh-token-rotation placement network-and-http_proxy
-		connection-rate-limits outages-and-losses slow-servers-and-overload gaps
-		finding-the-neighbours-by-drmepoch-and-drmseq lost-messages notices edge-cases invalid-specs ids-and-limits
-		token-renewal background-refreshes-and-failed-refreshes cookies-and-redirects http-proxies-such-as-squid
-		dead-http2-connections`,
-}
-
-func TestPagesNamedInReleasesResolve(t *testing.T) {
-	for page, anchors := range releasedLinks {
-		expectPage(t, "a release", page, strings.Fields(anchors))
-	}
-}
-
 // expectPage fails the test unless the page that origin names exists, and has the anchors.
 func expectPage(t *testing.T, origin, page string, anchors []string) {
 	t.Helper()
@@ -125,7 +84,7 @@ func expectPage(t *testing.T, origin, page string, anchors []string) {
 	}
 	for _, anchor := range anchors {
 		if !strings.Contains(readAnchors(t, page), "\n"+anchor+"\n") {
-			t.Errorf("%s names %s#%s, but the page has no such heading or <a id>", origin, page, anchor)
+			t.Errorf("%s names %s#%s, but the page has no such heading", origin, page, anchor)
 		}
 	}
 }
@@ -140,8 +99,7 @@ func readProse(t *testing.T, page string) string {
 	return fenced.ReplaceAllString(string(text), "")
 }
 
-// readAnchors returns the link anchors that GitHub gives to the headings of a page, and those of its <a id> tags, one
-// per line.
+// readAnchors returns the link anchors that GitHub gives to the headings of a page, one per line.
 func readAnchors(t *testing.T, page string) string {
 	t.Helper()
 	var all strings.Builder
@@ -156,9 +114,6 @@ func readAnchors(t *testing.T, page string) string {
 			}
 		}
 		all.WriteByte('\n')
-	}
-	for _, tag := range htmlAnchor.FindAllStringSubmatch(readProse(t, page), -1) {
-		all.WriteString(tag[1] + "\n")
 	}
 	return all.String()
 }

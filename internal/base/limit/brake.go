@@ -27,7 +27,7 @@ func WithBrake(ctx context.Context, b *Brake) context.Context {
 		cpu = NewCPU(nil)
 	}
 	p := &Processor{cores: runtime.GOMAXPROCS(0), brake: b, cpu: cpu}
-	//nolint:forbidigo // cluster.Runner is released
+	//nolint:forbidigo // it passes through cluster.Runner
 	p.nodeCtx = context.WithValue(ctx, processorKey{}, p)
 	return p.nodeCtx
 }

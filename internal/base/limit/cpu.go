@@ -95,7 +95,7 @@ func CountLateGoroutines() (n uint64) {
 
 // Bind returns a child of ctx in which FindCPU finds c, also after WithBrake.
 func (c *CPU) Bind(ctx context.Context) context.Context {
-	//nolint:forbidigo // cluster.Loop.Run is released
+	//nolint:forbidigo // it passes through cluster.Loop.Run and every runner
 	return context.WithValue(ctx, processorKey{}, &Processor{cores: unlimited.cores, brake: unlimited.brake, cpu: c})
 }
 

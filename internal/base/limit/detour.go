@@ -7,7 +7,7 @@ type lenderKey struct{}
 // WithLender returns a child of ctx for work that holds a slot at its server. BeginDetour calls lend, which releases
 // that slot, and returns a function that waits for another.
 func WithLender(ctx context.Context, lend func() (reclaim func())) context.Context {
-	//nolint:forbidigo // httpclient.Poster.Fetch, which logs in, is released
+	//nolint:forbidigo // it belongs to one request, and passes through its login
 	return context.WithValue(ctx, lenderKey{}, lend)
 }
 

@@ -102,7 +102,7 @@ type observerKey struct{}
 
 // WithWaitObserver returns a child of ctx. Work under it calls observe when it begins and ends a wait for a server.
 func WithWaitObserver(ctx context.Context, observe func(waiting bool)) context.Context {
-	//nolint:forbidigo // httpclient.Poster.Authorize, which logs in, is released
+	//nolint:forbidigo // it belongs to one request, and passes through its login
 	return context.WithValue(ctx, observerKey{}, observe)
 }
 

@@ -11,7 +11,7 @@ type lowKey struct{}
 
 // WithLow returns a child of ctx for which IsLow is true.
 func WithLow(ctx context.Context) context.Context {
-	//nolint:forbidigo // cluster.Store.Renew and state.Page.Write are released
+	//nolint:forbidigo // it passes through cluster.Store.Renew and state.Page.Write
 	return context.WithValue(ctx, lowKey{}, true)
 }
 

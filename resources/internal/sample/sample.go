@@ -101,7 +101,7 @@ func Try(ctx context.Context, in Input) ([]*Step, error) {
 		seen: map[string]bool{}, hadValue: map[string]bool{}, suspects: map[string]*expr.Evaluation{},
 	}
 	r.Samples = slices.Clone(in.Samples)
-	//nolint:forbidigo // cluster.Claim and httpclient.Poster are released
+	//nolint:forbidigo // it passes through cluster.Claim and httpclient.Poster
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, contextKey{}, r))
 	r.Claim = cluster.Claim{
 		Key: in.Key, Spec: r.replaceSecrets(), Epoch: 1, Node: "sample", Held: ctx, Change: cluster.ChangeNew, Report: func(cluster.Condition) {},
