@@ -148,6 +148,9 @@ linters:
       - linters: [forbidigo]
         text: belong to internal/control
         path-except: ^(cmd/|internal/node/server/|[^/]*$)
+      - linters: [forbidigo] # drm doctor examines etcd itself
+        text: belong to internal/control
+        path: ^cmd/drm/internal/diagnose/
       - linters: [forbidigo]
         text: kinds and sinks use
         path-except: ^resources/[^/]+/

@@ -82,7 +82,7 @@ func Add(n *drm.Node, o Options) {
 	}
 	if o.ReceiveBatch != nil {
 		inner.ReceiveBatch = func(ctx context.Context, batch []resources.Message) error {
-			own := make([]Message, len(batch))
+			own := make([]Message, len(batch)) // which the program may keep or reorder
 			for i, m := range batch {
 				own[i] = Message(m)
 			}

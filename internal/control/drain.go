@@ -91,7 +91,7 @@ func (c *Client) findDiscards(ctx context.Context, d *Drain) ([]BlockedFeed, err
 	}
 	var paths []string
 	for _, key := range slices.SortedFunc(maps.Keys(moving), cluster.Key.Compare) {
-		if status := moving[key]; status.State == stateSinkBlocked && status.Node == d.Node {
+		if status := moving[key]; status.State == StateSinkBlocked && status.Node == d.Node {
 			paths = append(paths, cluster.ResourcePath(key))
 		}
 	}

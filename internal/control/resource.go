@@ -37,7 +37,6 @@ const (
 	stateDone        = "done"
 	stateQuarantined = "quarantined"
 	stateInvalid     = "invalid"
-	stateSinkBlocked = "sink_blocked"
 )
 
 // Resource is the report of one resource. Revisions are strings in JSON, because its readers round large numbers.

@@ -122,7 +122,7 @@ func (c *Client) Restart(ctx context.Context, key cluster.Key) (Restart, error) 
 	defer timeout.Stop()
 	r, _, err := c.Detail(ctx, key, nil, 0)
 	if err == nil {
-		err = c.checkRestartable(ctx, &r)
+		err = checkRestartable(&r)
 	}
 	if err == nil && r.Phase == Troubled { // it may have no run: this ends its backoff or quarantine
 		_, err = cluster.Retry(ctx, c.cfg.Store.Commit, key)
@@ -140,9 +140,8 @@ func (c *Client) Restart(ctx context.Context, key cluster.Key) (Restart, error) 
 	return next, nil
 }
 
-// checkRestartable returns ErrNotRestartable, with the reason, unless r has a valid spec and a holder that can restart
-// it.
-func (c *Client) checkRestartable(ctx context.Context, r *Resource) error {
+// checkRestartable returns ErrNotRestartable, with the reason, unless r has a valid spec and a holder.
+func checkRestartable(r *Resource) error {
 	refuse := func(reason string) error { return fmt.Errorf("%s %w: %s", r.Key, ErrNotRestartable, reason) }
 	switch {
 	case r.Holder == "":

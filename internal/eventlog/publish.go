@@ -198,13 +198,10 @@ type draft struct {
 	skipClaim bool // the etcd user has no permission to write claimPath
 }
 
-// takenRoot is the prefix of the keys that reserve ids.
-const takenRoot = TakenRoot
-
 // ClaimOn returns the key that may reserve the id of the event at path, and that must be deleted with the event. Any
 // event may have one, because a publisher's id can look like a generated one.
 func ClaimOn(path string) string {
-	return takenRoot + path[strings.LastIndexByte(path, '/')+1:]
+	return TakenRoot + path[strings.LastIndexByte(path, '/')+1:]
 }
 
 // newDraft validates and encodes e, and generates its ID and time if it has none. The result of publishing goes to r.
@@ -227,7 +224,7 @@ func newDraft(e events.Event, r *events.Receipt, reservesID bool) (*draft, error
 	}
 	e.Published = now
 	if reservesID {
-		d.suffixedPath, d.claimPath = Root+e.Topic+"/"+suffixedID(e), takenRoot+e.ID
+		d.suffixedPath, d.claimPath = Root+e.Topic+"/"+suffixedID(e), TakenRoot+e.ID
 	}
 	var err error
 	d.value, err = encodeEvent(e)

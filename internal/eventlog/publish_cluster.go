@@ -34,7 +34,7 @@ func (a *recentAnswer) get(ask func() bool) bool {
 // etcd would deny each write that has a reservation as its guard.
 func (p *Publisher) canCheckIDs(ctx context.Context) bool {
 	return p.mayReadIDs.get(func() bool {
-		_, err := p.store.Read(ctx, takenRoot)
+		_, err := p.store.Read(ctx, TakenRoot)
 		return !errors.Is(err, fs.ErrPermission)
 	})
 }

@@ -15,8 +15,6 @@ import (
 const (
 	// MaxRetention is the longest that an event is retained. In a cluster without trim, its lease ends then.
 	MaxRetention = 7 * 24 * time.Hour
-	// bucketDuration is the period whose events share leases.
-	bucketDuration = BucketDuration
 	// maxEventsPerLease limits the events that a publisher attaches to one lease, because etcd deletes them all
 	// together when it expires.
 	maxEventsPerLease = 1000
@@ -84,7 +82,7 @@ func (p *leasePool) nextLease(ctx context.Context) error {
 			n = numSharedLeases + xxhash.Sum64String(p.topic)%(1<<16-numSharedLeases)
 		}
 		id := NewLeaseID(p.store.Prefix(), p.bucket, n)
-		existed, err := p.store.Share(ctx, id, MaxRetention+bucketDuration)
+		existed, err := p.store.Share(ctx, id, MaxRetention+BucketDuration)
 		if err != nil {
 			return err
 		}

@@ -56,7 +56,7 @@ func TestRetentionLeasesAreShared(t *testing.T) {
 	}
 	for id := range on {
 		answer, err := client.TimeToLive(testContext(t), clientv3.LeaseID(id))
-		if err != nil || answer.GrantedTTL != int64((MaxRetention+bucketDuration)/time.Second) {
+		if err != nil || answer.GrantedTTL != int64((MaxRetention+BucketDuration)/time.Second) {
 			t.Errorf("lease %v: %+v, %v", id, answer, err)
 		}
 	}
@@ -84,7 +84,7 @@ func TestALeaseThatEndedIsReplaced(t *testing.T) {
 		t.Error(r.Err)
 	}
 	hour := p.leases.lease
-	p.leases.now = func() time.Time { return time.Now().Add(bucketDuration) }
+	p.leases.now = func() time.Time { return time.Now().Add(BucketDuration) }
 	if r := p.Publish(testContext(t), []events.Event{{Topic: "orders"}})[0]; r.Err != nil || p.leases.lease>>16 == hour>>16 {
 		t.Errorf("an hour later: %+v on lease %v after %v", r, p.leases.lease, hour)
 	}

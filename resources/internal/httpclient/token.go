@@ -95,7 +95,7 @@ func (p *Poster) pinSecrets() (secret string, _ func() (tokens.Login, error)) {
 }
 
 func makeSecret(value string) specs.Secret {
-	return specs.Literal(value) //nolint:staticcheck // decoding would refuse a value that contains "${"
+	return specs.Literal(value) // decoding would refuse a value that contains "${"
 }
 
 // hashSettings returns a digest of the fields of an auth block that decide which token it gets, other than secrets.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/callback"
@@ -77,9 +76,9 @@ func (receiveTarget) close() {}
 // receiveBatchTarget passes whole batches to the program's callback.
 type receiveBatchTarget func(context.Context, []Message) error
 
-// send implements target. The callback gets its own slice, which it may keep or reorder.
+// send implements target.
 func (t receiveBatchTarget) send(ctx context.Context, batch []Message) error {
-	err := callback.Call("ReceiveBatch", func() error { return t(ctx, slices.Clone(batch)) })
+	err := callback.Call("ReceiveBatch", func() error { return t(ctx, batch) })
 	if err == nil {
 		return nil
 	}

@@ -67,7 +67,8 @@ type Options struct {
 	// the message is retried. An error marked with cluster.Permanent refuses the message.
 	Receive func(context.Context, Message) error
 	// ReceiveBatch, if set, is called in place of Receive, with up to batch.max messages. After an error the batch is
-	// retried in smaller parts, and a permanent error refuses only a message that is alone in its batch.
+	// retried in smaller parts, and a permanent error refuses only a message that is alone in its batch. It must
+	// neither keep nor change the slice.
 	ReceiveBatch func(context.Context, []Message) error
 
 	Clients *httpclient.Clients                           // if nil, created with the strictest egress guard
