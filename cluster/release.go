@@ -13,25 +13,22 @@ const oldestPeerMark = "trigger/1"
 // expire, instead of taking over early.
 var Formats = []string{"claim/2", "node/2", "runs/1", "event/2", "event/3", "restart/1", "restart/2", oldestPeerMark}
 
-// CheckRelease returns an error, with the remedy, if n is too old to share a cluster with this release.
-func (n *Node) CheckRelease() error {
-	if slices.Contains(n.Reads, oldestPeerMark) {
-		return nil
-	}
-	return fmt.Errorf("node %s runs drm 0.6 or older; upgrade it to 0.7 first, or stop it", n.ID)
-}
+// OldNodeRemedy says what to do about a node that IsTooOld.
+const OldNodeRemedy = "upgrade it to 0.7 first, or stop it"
+
+// IsTooOld reports whether n runs release 0.6 or an older one, with which this release shares no cluster.
+func (n *Node) IsTooOld() bool { return !slices.Contains(n.Reads, oldestPeerMark) }
 
 // waitsForOldNode reports whether a node that is too old keeps this one from joining, and emits that once for each such
 // node. The term goes on, because the key may be that of a dead node in restored data, which ends with its lease.
 func (l *Loop) waitsForOldNode() bool {
-	for _, p := range l.view.members {
-		if err := p.CheckRelease(); err != nil {
-			if l.awaitedOldNode != p.Term {
-				l.awaitedOldNode = p.Term
-				l.emit(Event{Type: TermWaiting, Node: p.id, Err: fmt.Errorf("join cluster: %w", err)})
-			}
-			return true
-		}
+	i := slices.IndexFunc(l.view.members, (*peer).IsTooOld)
+	if i < 0 {
+		return false
 	}
-	return false
+	if p := l.view.members[i]; p.Term != l.awaitedOldNode {
+		l.awaitedOldNode = p.Term
+		l.emit(Event{Type: TermWaiting, Node: p.id, Err: fmt.Errorf("join cluster: node %s runs drm 0.6 or older; %s", p.id, OldNodeRemedy)})
+	}
+	return true
 }

@@ -144,7 +144,7 @@ func TestDoctorOfKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, of = callDoctor(t, env)
-	expectFinding(t, of("versions"), diagnose.Critical, "node late runs drm 0.6 or older; upgrade it to 0.7 first, or stop it")
+	expectFinding(t, of("versions"), diagnose.Critical, "node late runs drm 0.6 or older")
 }
 
 // The TTL check accounts for the measured renewal latency.

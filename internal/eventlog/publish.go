@@ -59,6 +59,7 @@ const (
 func (p *Publisher) Publish(ctx context.Context, es []events.Event) []events.Receipt {
 	receipts := make([]events.Receipt, len(es))
 	drafts := make([]*draft, 0, len(es))
+	needsLease := p.needsLeases(ctx)
 	for i, e := range es {
 		d, err := newDraft(e, &receipts[i], e.OwnID != "" && p.canCheckIDs(ctx))
 		if err != nil {
@@ -68,6 +69,7 @@ func (p *Publisher) Publish(ctx context.Context, es []events.Event) []events.Rec
 		if IsAdmitted(ctx) {
 			d.value = markAdmitted(d.value)
 		}
+		d.needsLease = needsLease
 		drafts = append(drafts, d)
 	}
 	if len(drafts) > 1 {
@@ -121,7 +123,7 @@ func (p *Publisher) commitDrafts(ctx context.Context, group []*draft, alarm erro
 		return alarm
 	}
 	for wait := minRetryDelay; len(group) > 0; wait = min(2*wait, maxRetryDelay) {
-		leaseID, err := p.chooseLease(ctx, len(group))
+		leaseID, err := p.chooseLease(ctx, group)
 		var answer cluster.Answer
 		if err == nil {
 			answer, err = p.store.Commit(ctx, draftOps(group, leaseID))
@@ -189,6 +191,7 @@ type draft struct {
 	path             string
 	value            []byte
 	hasGeneratedTime bool // the time was filled in here, so a retry by the publisher has another
+	needsLease       bool // trim will not delete the event
 	maybeWritten     bool // a write was sent, and its outcome is unknown
 
 	suffixedPath string // the path to use if another event has the id; "" if none can

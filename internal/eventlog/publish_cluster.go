@@ -39,6 +39,12 @@ func (p *Publisher) canCheckIDs(ctx context.Context) bool {
 	})
 }
 
+// needsLeases reports whether events must expire by a lease. Those that trim deletes need none, and a lease would
+// outlive them, or delete them without a record of the loss.
+func (p *Publisher) needsLeases(ctx context.Context) bool {
+	return p.leases != nil && !p.trimmed.get(func() bool { return isTrimRunning(ctx, p.leases.store) })
+}
+
 // isTrimRunning reports whether a live node runs trim's kind, and its resource exists and isn't paused. It returns
 // false if the etcd user may not read those keys.
 func isTrimRunning(ctx context.Context, store *lease.Store) bool {

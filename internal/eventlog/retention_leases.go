@@ -42,13 +42,12 @@ func newLeasePool(store *lease.Store) *leasePool {
 	return &leasePool{store: store, now: time.Now, sem: make(chan struct{}, 1)}
 }
 
-// chooseLease returns the lease for n events, or 0 for none. Events that trim deletes need none, and a lease would
-// outlive them, or delete them without a record of the loss.
-func (p *Publisher) chooseLease(ctx context.Context, n int) (cluster.LeaseID, error) {
-	if p.leases == nil || p.trimmed.get(func() bool { return isTrimRunning(ctx, p.leases.store) }) {
+// chooseLease returns the lease for the drafts of one call, or 0 for none.
+func (p *Publisher) chooseLease(ctx context.Context, group []*draft) (cluster.LeaseID, error) {
+	if !group[0].needsLease {
 		return 0, nil
 	}
-	return p.leases.acquire(ctx, n)
+	return p.leases.acquire(ctx, len(group))
 }
 
 // acquire returns a lease for n events.

@@ -97,9 +97,9 @@ func (s *server) authorize(route route, r *http.Request) (principal, error) {
 	return client, nil
 }
 
-// isFromOpenNode reports whether r was forwarded by a live node that admits every client, because it is not
-// configured yet. Any client can send through such a node anyway, so trusting requests from its
-// address grants nothing new. This keeps sending available while access control is turned on node by node.
+// isFromOpenNode reports whether r was forwarded by a live node that admits every client, because it is not configured
+// yet. Any client can send through such a node anyway, so trusting requests from its address grants nothing new. This
+// keeps sending available while access control is turned on node by node.
 func (s *server) isFromOpenNode(r *http.Request) (id string, ok bool) {
 	if id = r.Header.Get(forwardedByHeader); id == "" {
 		return "", false

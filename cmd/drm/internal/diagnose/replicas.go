@@ -17,9 +17,9 @@ func (d *doctor) compareReplicas(nodes []cluster.Node, flags map[string]map[stri
 	replicas := map[string][]cluster.Node{}
 	sameVersions, sameFlags, hasFlags := true, true, false
 	for _, n := range nodes {
-		if err := n.CheckRelease(); err != nil {
+		if n.IsTooOld() {
 			sameVersions = false
-			d.addFinding("versions", Critical, "until then, no node of this release joins or rejoins the cluster", "%v", err)
+			d.addFinding("versions", Critical, cluster.OldNodeRemedy, "node %s runs drm 0.6 or older, so no node of this release joins or rejoins", n.ID)
 		}
 		program := identifyProgram(n, flags[n.ID])
 		replicas[program] = append(replicas[program], n)
