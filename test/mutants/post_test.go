@@ -149,7 +149,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A request is sent at most once.", broken: "a response that squid has lost leaves no doubt",
-		edits: []edit{{"resources/internal/httpclient/proxy.go", "sent && x.snapshot().sent", "false"}},
+		edits: []edit{{"resources/internal/httpclient/proxy.go", "sent && x.snapshot().sent", "sent && false"}},
 		in:    "resources/internal/httpclient", test: "TestProxyErrors", output: `sent true`,
 	},
 	{

@@ -357,8 +357,8 @@ func checkSchedule(t *testing.T, f *fleet.Fleet) {
 		Schedule schedule
 	}
 	var stored schedule
-	if err := json.Unmarshal([]byte(readValues(t, f, "schedules/")["report"]), &stored); err != nil || stored.Result != "failed" {
-		t.Fatalf("schedules/report is %+v (%v), want a failed run", stored, err)
+	if readLastRun(t, f, &stored); stored.Result != "failed" {
+		t.Fatalf("schedules/report is %+v, want a failed run", stored)
 	}
 	_, output := runCommand(t, f, "get", "locks", "--output", "json")
 	var got []lock
@@ -368,6 +368,18 @@ func checkSchedule(t *testing.T, f *fleet.Fleet) {
 	got = slices.DeleteFunc(got, func(l lock) bool { return l.Name == onceJob[1] })
 	if want := []lock{{"report", stored}}; !slices.Equal(got, want) {
 		t.Errorf("drm get locks shows %+v, want %+v", got, want)
+	}
+}
+
+// readLastRun decodes the stored record of the schedule "report", and then the newest run of its history, into run.
+// Release 0.3 has no history, and its one run is at the top level.
+func readLastRun(t *testing.T, f *fleet.Fleet, run any) {
+	t.Helper()
+	value := []byte(readValues(t, f, "schedules/")["report"])
+	var record struct{ Runs []json.RawMessage }
+	must(t, errors.Join(json.Unmarshal(value, run), json.Unmarshal(value, &record)))
+	if len(record.Runs) > 0 {
+		must(t, json.Unmarshal(record.Runs[0], run))
 	}
 }
 
@@ -384,7 +396,7 @@ func checkTableRows(t *testing.T, o *peers) {
 func checkPausedSchedule(t *testing.T, f *fleet.Fleet) {
 	t.Helper()
 	var stored struct{ Started, Ended time.Time }
-	must(t, json.Unmarshal([]byte(readValues(t, f, "schedules/")["report"]), &stored))
+	readLastRun(t, f, &stored)
 	took := stored.Ended.Sub(stored.Started).Truncate(time.Millisecond).String()
 	_, output := runCommand(t, f, "describe", "schedule/report")
 	for _, want := range []string{`Phase: +paused`, `Failures: +1`, `\S+Z +` + took + ` +1 +failed: exit code 1`} {
