@@ -282,6 +282,18 @@ func TestLockReturnsWithItsContext(t *testing.T) {
 	}
 }
 
+// A key without a lease holds the lock until it is deleted.
+func TestLockHeldByAKeyPutByHand(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		const path = cluster.LocksRoot + "x/manual"
+		r.memory.Put(path, `{"node":"operator"}`)
+		r.hold(r.t.Context(), r.start("a"), "x", 0)
+		r.requireHolder(time.Minute, "x", "")
+		r.memory.Delete(path)
+		r.requireHolder(time.Second, "x", "a")
+	})
+}
+
 func TestLockIsFreeOnlyAfterTheSlack(t *testing.T) {
 	playLocks(t, func(r *lockRig) {
 		const slack = 3900 * time.Millisecond

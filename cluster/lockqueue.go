@@ -22,8 +22,7 @@ const LocksRoot = "turns/"
 // LockValue is the value of a lock key.
 type LockValue struct {
 	Node string `json:"node"`
-	// Asked is when the key was queued, by its node's wall clock. A key that has it is the only one on its lease, and
-	// is released by revoking that lease.
+	// Asked is when the key was queued, by its node's wall clock.
 	Asked time.Time `json:"asked,omitzero"`
 }
 
@@ -229,11 +228,12 @@ func (q *lockQueue) removeAhead(path string) {
 	q.previous = gone
 }
 
-// awaitPreviousHolder returns when the previous holder's lease is gone. It is gone already after a release or an
-// expiry. It outlasts a key that an operator has deleted, until the holder's function has returned.
+// awaitPreviousHolder returns when the previous holder's lease, which has no other key, is gone. It is gone already
+// after a release or an expiry. It outlasts a key that an operator has deleted, until the holder's function has
+// returned.
 func (q *lockQueue) awaitPreviousHolder(ctx context.Context) error {
 	if q.previous.Lease == 0 {
-		return nil // there was no holder
+		return nil // there was no holder, or its key was put by hand
 	}
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, retryInterval) {
 		request, cancel := context.WithTimeout(ctx, q.timeout)

@@ -40,7 +40,7 @@ var lockMutants = []mutant{
 	{
 		rule: "A key that a complete listing lacks counts as deleted.", broken: "a release that was compacted is missed",
 		edits: []edit{{"lockqueue.go", "		if !q.listed[path] {", "		if false {"}},
-		test:  "TestLockHeldByAnEarlierVersion", output: `x is held by ""`,
+		test:  "TestLockHeldByAKeyPutByHand", output: `x is held by ""`,
 	},
 	{
 		rule: "A holder notices that its key was deleted.", broken: "the holder misses the deletion in a listing",

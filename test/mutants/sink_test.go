@@ -53,7 +53,7 @@ var sinkMutants = []mutant{
 	{
 		rule: "A delayed gap is delivered before its run ends.", broken: "closing forgets a gap that waits",
 		edits: []edit{{"resources/internal/sink/buffer.go", "	b.startDelivery()\n	b.closed = true", "	b.closed = true"}},
-		in:    "resources/internal/sink", test: "TestAGapThatMayWait", output: `after the end the sink has \[\]`,
+		in:    "resources/internal/sink", test: "TestWaitingGapIsDeliveredAtTheEnd", output: `after the end the sink has \[\]`,
 	},
 	{
 		rule: "A sink that rejects everything loses nothing.", broken: "rejected messages are dropped at once",

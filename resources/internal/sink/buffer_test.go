@@ -254,6 +254,18 @@ func TestStopWaitsForTheTurnOfItsDelivery(t *testing.T) {
 	}
 }
 
+// The gap of a source that can wait stays queued until the next Flush, or the end of the run.
+func TestWaitingGapIsDeliveredAtTheEnd(t *testing.T) {
+	v := &gatedStdout{begun: make(chan struct{}), open: make(chan struct{})}
+	close(v.open)
+	v.buffer.Open(NewSet(Options{Stdout: v}), readSpec(t, `{"type": "stdout"}`), nil, cluster.Claim{Held: t.Context()}, v)
+	v.buffer.Note(Gap{To: time.Now(), Reason: "away"})
+	v.buffer.Close(nil)
+	if want := []string{"1 gap away"}; !slices.Equal(v.lines, want) {
+		t.Errorf("after the end the sink has %q, want %q", v.lines, want)
+	}
+}
+
 // When a run ends, messages that linger or wait for room are flushed immediately, so the run is complete up to its end.
 func TestQueueIsFlushedAtTheEnd(t *testing.T) {
 	for _, room := range []int{2, 10} {
