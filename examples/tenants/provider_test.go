@@ -142,13 +142,17 @@ func (p *provider) serveStream(w http.ResponseWriter, r *http.Request) {
 	w.(http.Flusher).Flush()
 	last, _ := strconv.Atoi(r.Header.Get("Last-Event-ID"))
 	for n := last + 1; n <= eventsPerAccount; n++ {
-		select {
-		case <-time.After(time.Until(p.began.Add(time.Duration(n) * eventInterval))):
-			fmt.Fprintf(w, `{"id": "%d", "data": "hello"}`, n)
-			w.(http.Flusher).Flush()
-		case <-r.Context().Done():
-			return
+		// In a synctest bubble, concurrent receives from timers that are already due can crash the race detector:
+		// https://go.dev/issue/78156.
+		if wait := time.Until(p.began.Add(time.Duration(n) * eventInterval)); wait > 0 {
+			select {
+			case <-time.After(wait):
+			case <-r.Context().Done():
+				return
+			}
 		}
+		fmt.Fprintf(w, `{"id": "%d", "data": "hello"}`, n)
+		w.(http.Flusher).Flush()
 	}
 	<-r.Context().Done()
 }

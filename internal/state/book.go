@@ -99,6 +99,7 @@ func (b *Book) Run(ctx context.Context) error {
 	following.Go(func() { b.followAsks(ctx) })
 	following.Go(func() { b.sendOutbox(ctx); b.flushTokens(ctx) })
 	d := &batcher{b: b, done: make(chan time.Duration, maxInFlight), timer: time.NewTimer(0)}
+	d.timer.Stop() // no batch is due yet
 	defer d.timer.Stop()
 	d.run(ctx)
 	return nil
