@@ -63,7 +63,8 @@ func (n *Node) Close() error {
 }
 
 // Handler returns the HTTP handler for the node's health checks, metrics, API and web page, which docs/reference/api.md
-// describes. It may be served before Run. Without Options.Access, serve it only on loopback or a private network.
+// describes. It may be served before Run. Without Options.Access, it serves only loopback clients, apart from health
+// and metrics.
 func (n *Node) Handler() http.Handler { return n.core().Handler() }
 
 // Probes returns an HTTP handler for only the health checks and metrics, for a port on which the API must not be

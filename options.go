@@ -85,8 +85,8 @@ type Options struct {
 	// Hosts are the host names that Handler accepts besides IP addresses, localhost and ID. It refuses others, to
 	// prevent DNS rebinding.
 	Hosts []string
-	// Access configures authentication and permissions for HTTP. By default every client has every permission except
-	// put.
+	// Access configures authentication and permissions for HTTP. By default, clients that connect over loopback have
+	// every permission except put, and all others get only health and metrics.
 	Access  Access
 	Version string // the program's version; default: from its build information
 	// Environment is the banner of the web page that Handler serves: a name, optionally with a colour: production=red.
@@ -107,6 +107,9 @@ type Access struct {
 	// NodeCAFile has further CAs of the other nodes (--node-cacert). A node also trusts the CAs in its CertFile, and its
 	// issuer in a ca.crt beside that file.
 	NodeCAFile string
+	// Delegated says that the program's own server authenticates each request before it reaches Handler. All clients
+	// then count as local. It has no effect beside File or ClientCAFile.
+	Delegated bool
 	// ReadOnly refuses all writes over HTTP (--read-only).
 	ReadOnly bool
 }
@@ -168,7 +171,10 @@ func (o *Options) nodeConfig() (node.Config, error) {
 		OutageErrors: []error{ErrFenced, ErrUnknownOutcome},
 
 		Log: o.Log, Registerer: o.Registerer, Hosts: o.Hosts, Environment: o.Environment,
-		Access: server.AccessOptions{RightsFile: a.File, CertFile: a.CertFile, KeyFile: a.KeyFile, ClientCAFile: a.ClientCAFile, NodeCAFile: a.NodeCAFile, ReadOnly: a.ReadOnly},
+		Access: server.AccessOptions{
+			RightsFile: a.File, CertFile: a.CertFile, KeyFile: a.KeyFile, ClientCAFile: a.ClientCAFile, NodeCAFile: a.NodeCAFile,
+			Delegated: a.Delegated, ReadOnly: a.ReadOnly,
+		},
 	}
 	if o.WaitForEtcd {
 		cfg.WaitForEtcd = node.WaitWhileUnreachable(etcd.Endpoints)

@@ -103,7 +103,7 @@ type Node struct {
 	// Identified reports whether the node has credentials for the HTTP listeners of other nodes.
 	Identified bool `json:"identified,omitempty"`
 	// Access is "restricted" if the node's HTTP listener authenticates clients, or else "read_only" if it rejects all
-	// writes. It is empty if the listener admits every client.
+	// writes. It is empty without access control.
 	Access string `json:"access,omitempty"`
 	// Silence is how long this node's leases must have gone unrenewed before other nodes may take over its resources.
 	// If it is 0, they wait for the leases to expire.

@@ -146,6 +146,7 @@ func (c *Cluster) StartWith(o drm.Options, handle func(*drm.Node)) *Node {
 func openNode(o drm.Options, l *link) (*node.Node, error) {
 	o.Etcd = drm.Options{}.Etcd
 	o.Etcd.Endpoints = []string{"memory"} // overrides the ETCDCTL_ variables, even malformed ones
+	o.Access.Delegated = true             // a test calls Handler without a connection
 	log := cmp.Or(o.Log, slog.New(slog.NewTextHandler(l.process.output, nil)))
 	o.Log = slog.New(processLog{log.Handler(), l.process})
 	cfg, err := node.ConfigFromOptions(o)

@@ -48,16 +48,6 @@ var serverMutants = []mutant{
 		in:    "internal/node/server", test: "TestPermissionsPerClient", output: `who may "read": POST`,
 	},
 	{
-		rule: "A forwarding node is trusted without credentials only if it has none.", broken: "any client that names a node is trusted",
-		edits: []edit{{"internal/node/server/authorize.go", "forwardsForAnybody(from.Node) && isNodeAddress(ctx, r.RemoteAddr, from, self)", "ctx != nil"}},
-		in:    "internal/node/server", test: "TestNodesWithoutAccessControl", output: `a node with credentials: 200`,
-	},
-	{
-		rule: "A node without credentials is trusted only if it admits every client.", broken: "a read-only or restricted node is trusted",
-		edits: []edit{{"internal/node/server/authorize.go", `n.Access == "" && `, ""}},
-		in:    "internal/node/server", test: "TestNodesWithoutCredentials", output: `in the name of a node that is restricted: got 200`,
-	},
-	{
 		rule: "Every write is in the audit log.", broken: "a write that reaches no route is not logged",
 		edits: []edit{{"internal/node/server/audit.go", "		client, _ := s.Access.authenticate(withTLS(r)) // anonymous after an error\n		w.by = client.name\n", "		return\n"}},
 		in:    "internal/node/server", test: "TestRejectedWritesAreLogged", output: `want one line`,
@@ -75,7 +65,7 @@ var serverMutants = []mutant{
 	{
 		rule: "A port with TLS rejects plaintext requests.", broken: "a token in clear is taken",
 		edits: []edit{{"internal/node/server/authorize.go", "s.Access.Secure() && r.TLS == nil", "s.Access == nil"}},
-		in:    "internal/node/server", test: "TestNodesWithoutAccessControl", output: `a token in clear`,
+		in:    "internal/node/server", test: "TestPlaintextIsRejected", output: `a token in clear`,
 	},
 	{
 		rule: "A message is forwarded at most once.", broken: "a forwarded message is forwarded again",

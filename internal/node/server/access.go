@@ -3,13 +3,12 @@ package server
 import (
 	"crypto/x509"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/certs"
@@ -21,18 +20,19 @@ type AccessOptions struct {
 	ClientCAFile      string // CAs of client certificates and of other nodes' server certificates
 	NodeCAFile        string // further CAs of other nodes' server certificates
 	// RightsFile is the access file, with lines of the form NAME PERMISSIONS TOKEN. Without it, a client certificate
-	// grants every permission but put. If ClientCAFile is empty too, every client has those permissions.
+	// grants every permission but put. If ClientCAFile is empty too, local clients have those permissions.
 	RightsFile string
+	Delegated  bool // the program authenticates the clients, so all count as local
 	ReadOnly   bool // reject all writes, regardless of permissions
 	Log        *slog.Logger
 }
 
 // Access authenticates the clients of a node's HTTP port and determines their permissions. It is safe for concurrent
-// use. A nil *Access grants every client every permission but put.
+// use. A nil *Access grants local clients every permission but put.
 type Access struct {
 	AccessOptions
-	accessFile *certs.Reloader[accessList] // nil without RightsFile
-	certs      *certs.Reloader[*portTLS]   // nil for plain HTTP
+	accessFile *accessFile               // nil without RightsFile
+	certs      *certs.Reloader[*portTLS] // nil for plain HTTP
 
 	offline bool // set by DisableCalls
 }
@@ -58,12 +58,9 @@ func OpenAccess(o AccessOptions) (*Access, error) {
 		}
 	}
 	if o.RightsFile != "" {
-		a.accessFile, err = certs.NewReloader(a.loadAccessFile, o.RightsFile)
+		a.accessFile, err = openAccessFile(o.RightsFile, o.Log)
 		if err != nil {
-			return nil, fmt.Errorf("read the access file: %w", err)
-		}
-		if len(refresh(a.accessFile, a.Log)) == 0 {
-			return nil, fmt.Errorf("the access file %s has no entries; write lines of NAME PERMISSIONS TOKEN, such as \"shop publish …\"", o.RightsFile)
+			return nil, err
 		}
 	}
 	return a, nil
@@ -77,19 +74,6 @@ func refresh[T any](r *certs.Reloader[T], log *slog.Logger) T {
 		log.Info("files of the HTTP port have changed", "files", r.Files())
 	}
 	return r.Value()
-}
-
-// rewriteGrace is how long the access file may be empty before that revokes every token.
-const rewriteGrace = 250 * time.Millisecond
-
-// loadAccessFile reads the access file. It reads an empty file twice, because a rewrite in place begins by truncating
-// it.
-func (a *Access) loadAccessFile() (accessList, error) {
-	if all, err := readAccessFile(a.RightsFile, a.Log); err != nil || len(all) > 0 {
-		return all, err
-	}
-	time.Sleep(rewriteGrace)
-	return readAccessFile(a.RightsFile, a.Log)
 }
 
 // Secure reports whether the port uses TLS.
@@ -127,7 +111,7 @@ const CredentialsRemedy = `give every node an --access-file (in Go, Options.Acce
 func FindUnidentified(nodes []cluster.Node) (ids []string) {
 	for _, n := range nodes {
 		isRefusing := func(other cluster.Node) bool { return other.Access == accessRestricted && other.ID != n.ID }
-		if n.Access != "" && !n.Identified && slices.ContainsFunc(nodes, isRefusing) {
+		if !n.Identified && slices.ContainsFunc(nodes, isRefusing) {
 			ids = append(ids, n.ID)
 		}
 	}
@@ -136,10 +120,7 @@ func FindUnidentified(nodes []cluster.Node) (ids []string) {
 
 // nodeToken returns the token with which nodes authenticate to each other, or "" if there is none.
 func (a *Access) nodeToken() string {
-	if a.accessFile == nil {
-		return ""
-	}
-	for _, e := range refresh(a.accessFile, a.Log) {
+	for _, e := range a.accessFile.current().entries {
 		if e.name == nodesName && e.token != "" {
 			return e.token
 		}
@@ -147,22 +128,21 @@ func (a *Access) nodeToken() string {
 	return ""
 }
 
-// Warnings returns security warnings for a port that listens on the address at. A loopback address has none.
-func (a *Access) Warnings(at net.Addr) []string {
-	var all []string
-	if tcp, ok := at.(*net.TCPAddr); ok && tcp.IP.IsLoopback() {
+// Warnings returns security warnings for a port that listens on the address at.
+func (a *Access) Warnings(at net.Addr) (all []string) {
+	if !a.Asks() {
 		return nil
 	}
-	switch {
-	case !a.Asks() && a != nil && a.ReadOnly:
-		all = append(all, "anyone who can reach this port may read all published events: see --access-file")
-	case !a.Asks():
-		all = append(all, "anyone who can reach this port may publish, send on websockets, replay and drop events: "+
-			"see --access-file and --listen-client-ca, or --read-only; --metrics-listen gives Prometheus a separate port")
-	case a.accessFile != nil && !a.Secure():
+	if err := a.accessFile.current().err; err != nil {
+		all = append(all, badAccessFile+": "+err.Error())
+	}
+	if isLocalAddr(at) {
+		return all
+	}
+	if a.accessFile != nil && !a.Secure() {
 		all = append(all, "tokens are sent to this port in clear text: see --listen-cert and --listen-key")
 	}
-	if a.Asks() && a.nodeToken() == "" && a.ClientCAFile == "" {
+	if a.nodeToken() == "" && a.ClientCAFile == "" {
 		all = append(all, "this node has no credentials for other nodes, which may reject the messages that it forwards: "+CredentialsRemedy)
 	}
 	return all
@@ -178,18 +158,20 @@ var (
 	errNoCredentials = errors.New("authentication required: send a token (Authorization: Bearer TOKEN) or a client certificate")
 	errUnknownToken  = errors.New("unknown token; see the node's --access-file")
 	errPlaintext     = errors.New("this port requires TLS: use https://")
+	errNotLocal      = httpError{http.StatusForbidden, "this node has no access control, so it serves only clients that call it on a loopback address; " +
+		"give it an --access-file (in Go, Options.Access.File, or Options.Access.Delegated if the program authenticates its clients)"}
 )
 
 // authenticate identifies the sender of r. A token takes precedence over a certificate, which clients often send
 // automatically.
 func (a *Access) authenticate(r *http.Request) (principal, error) {
 	if !a.Asks() {
+		if !isLocal(r) && (a == nil || !a.Delegated) {
+			return principal{name: anonymousName}, errNotLocal
+		}
 		return principal{anonymousName, permDefault}, nil
 	}
-	var known accessList
-	if a.accessFile != nil {
-		known = refresh(a.accessFile, a.Log)
-	}
+	known := a.accessFile.current().entries
 	if token := requestToken(r); token != "" {
 		e, ok := known.findByToken(token)
 		if !ok {
@@ -211,6 +193,21 @@ func (a *Access) authenticate(r *http.Request) (principal, error) {
 		return principal{anonymousName, e.permissions}, nil
 	}
 	return principal{name: anonymousName}, errNoCredentials
+}
+
+// isLocal reports whether both ends of the connection of r are on this machine. The client's address alone proves
+// nothing: Istio's proxy passes remote clients on from 127.0.0.6, and middleware copies it from X-Forwarded-For.
+func isLocal(r *http.Request) bool {
+	to, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	from, _ := netip.ParseAddrPort(r.RemoteAddr)
+	return isLocalAddr(to) && (from.Addr().IsLoopback() || to.Network() == "unix")
+}
+
+// isLocalAddr reports whether at is a loopback address or a Unix socket.
+func isLocalAddr(at net.Addr) bool {
+	tcp, isTCP := at.(*net.TCPAddr)
+	_, isUnix := at.(*net.UnixAddr)
+	return isUnix || isTCP && tcp.IP.IsLoopback()
 }
 
 // hasTrustedCertificate reports whether a request has a verified client certificate. A connection can outlive its CA's

@@ -1,18 +1,22 @@
 package server
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"crypto/subtle"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 	"unicode"
 
+	"github.com/drm-cluster/drm/internal/base/certs"
 	"github.com/drm-cluster/drm/internal/base/text"
 )
 
@@ -49,8 +53,67 @@ var placeholder = sync.OnceValue(func() *regexp.Regexp {
 // accessList is the parsed access file.
 type accessList []accessEntry
 
-// readAccessFile parses a file of lines such as "shop publish TOKEN". A word that begins with # starts a comment.
-func readAccessFile(path string, log *slog.Logger) (accessList, error) {
+// accessFile follows the access file. Only the valid lines that are in the file now count, so that neither a typo nor a
+// deletion keeps a revoked token alive. It is safe for concurrent use. A nil *accessFile has no entries.
+type accessFile struct {
+	*certs.Reloader[accessState]
+	log *slog.Logger
+}
+
+// accessState is one version of the access file.
+type accessState struct {
+	entries accessList
+	err     error // why some or all lines don't count
+}
+
+const (
+	// rewriteGrace is how long the access file may be empty or missing before that revokes every token.
+	rewriteGrace  = 250 * time.Millisecond
+	badAccessFile = "only the valid lines of the access file count"
+)
+
+// openAccessFile loads the access file. It fails unless the file has entries, and all of its lines are valid.
+func openAccessFile(path string, log *slog.Logger) (*accessFile, error) {
+	var last accessState
+	reloader, _ := certs.NewReloader(func() (accessState, error) { // never fails, which would keep the last version
+		entries, err := readAccessFile(path, log)
+		if len(entries) == 0 && len(last.entries) > 0 { // an editor may have truncated or renamed the file to rewrite it
+			time.Sleep(rewriteGrace)
+			entries, err = readAccessFile(path, log)
+		}
+		last = accessState{entries, err}
+		return last, nil
+	}, path)
+	switch {
+	case last.err != nil:
+		return nil, fmt.Errorf("read the access file: %w", last.err)
+	case len(last.entries) == 0:
+		return nil, fmt.Errorf("the access file %s has no entries; write lines of NAME PERMISSIONS TOKEN, such as \"shop publish …\"", path)
+	}
+	return &accessFile{reloader, log}, nil
+}
+
+// current returns the present version of the file, and logs a change.
+func (f *accessFile) current() accessState {
+	if f == nil {
+		return accessState{}
+	}
+	changed, _ := f.ReloadIfChanged()
+	if _, unread := errors.AsType[*fs.PathError](f.Value().err); unread && !changed {
+		_ = f.Reload() // the cause, such as the file's owner or a lack of descriptors, can end without a write
+	}
+	state := f.Value()
+	if changed && state.err != nil {
+		f.log.Error(badAccessFile, "valid", len(state.entries), "err", state.err)
+	} else if changed {
+		f.log.Info("files of the HTTP port have changed", "files", f.Files())
+	}
+	return state
+}
+
+// readAccessFile parses a file of lines such as "shop publish TOKEN". A word that begins with # starts a comment. It
+// returns the valid lines, and the error of the first invalid one.
+func readAccessFile(path string, log *slog.Logger) (all accessList, invalid error) {
 	raw, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
@@ -59,7 +122,6 @@ func readAccessFile(path string, log *slog.Logger) (accessList, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s %w", path, err)
 	}
-	var all accessList
 	for n, line := range strings.Split(string(clean), "\n") {
 		words := strings.Fields(line)
 		if comment := slices.IndexFunc(words, isCommentStart); comment >= 0 {
@@ -76,11 +138,12 @@ func readAccessFile(path string, log *slog.Logger) (accessList, error) {
 			err = errors.New("an earlier line has the same token, or the same name and no token either")
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%s, line %d: %w", path, n+1, err)
+			invalid = cmp.Or(invalid, fmt.Errorf("%s, line %d: %w", path, n+1, err))
+			continue
 		}
 		all = append(all, e)
 	}
-	return all, nil
+	return all, invalid
 }
 
 // isCommentStart reports whether a word begins a comment. #{TOKEN}# is a placeholder, which must be reported.

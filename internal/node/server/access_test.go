@@ -274,7 +274,7 @@ func TestReadOnly(t *testing.T) {
 	}
 }
 
-// Changed files take effect immediately. An unusable file leaves the previous content in use.
+// Changed files take effect immediately. An unusable certificate leaves the previous one in use.
 func TestAccessFilesAreReloaded(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
@@ -292,10 +292,6 @@ func TestAccessFilesAreReloaded(t *testing.T) {
 	replaceFile(t, path, "shop publish "+publishToken+"-2")
 	if old, now := publish(publishToken), publish(publishToken+"-2"); old != 401 || now > 201 {
 		t.Errorf("after another took its place the old token gets %d and the new one %d", old, now)
-	}
-	replaceFile(t, path, "shop publish short")
-	if status := publish(publishToken + "-2"); status > 201 || !strings.Contains(g.log.String(), "line 1: its token is shorter than 16") {
-		t.Errorf("with a file that is wrong: %d\n%s", status, g.log)
 	}
 
 	before := clientTLSConfig(t, ca, "")
@@ -360,8 +356,7 @@ func TestWarnings(t *testing.T) {
 		o    AccessOptions
 		want string
 	}{
-		{AccessOptions{}, "may publish, send on websockets, replay and drop"},
-		{AccessOptions{ReadOnly: true}, "may read all published events"},
+		{AccessOptions{}, ""},
 		{AccessOptions{RightsFile: path}, "tokens are sent to this port in clear"},
 		{AccessOptions{RightsFile: path, CertFile: ca.Cert("node"), KeyFile: ca.Key("node")}, ""},
 		{AccessOptions{RightsFile: replaceFile(t, path+"2", "a read "+readToken), CertFile: ca.Cert("node"), KeyFile: ca.Key("node")}, "nodes operate TOKEN"},
@@ -429,7 +424,8 @@ func TestRevocationEndsStreams(t *testing.T) {
 		{"permission lost", readToken, line, "former publish " + readToken, true},
 		{"certificate line removed", "", line + "billing read", line, true},
 		{"other line removed", readToken, line + "other read", line, false},
-		{"invalid file", readToken, line, "former", false},
+		{"its line has become invalid", readToken, line, "former", true},
+		{"another line is invalid", readToken, line, line + "other", false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			path := replaceFile(t, filepath.Join(t.TempDir(), "access"), c.before)

@@ -91,7 +91,7 @@ func visitWebPage(t *testing.T, permissions, path, password string, readOnly boo
 	}}
 	n.add(cluster.ResourceInfo{Key: ws("a"), State: "held", Holder: "b", Error: "<script>alert(1)</script>"})
 	handler := New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a", Access: access, Environment: page.Environment{Name: "production", Colour: "red"}})
-	request := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost"+path, nil)
+	request := newLocalRequest(t.Context(), http.MethodGet, "http://localhost"+path, nil)
 	request.Header.Set("Accept", browser)
 	if password != "" {
 		request.SetBasicAuth("me", password)
@@ -131,7 +131,7 @@ func TestOpenReadOnlyNodeRefusesTails(t *testing.T) {
 	n, answer := newNode(), httptest.NewRecorder()
 	access := &Access{AccessOptions: AccessOptions{ReadOnly: true}}
 	New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a", Access: access}).
-		ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/v1/resources/websocket/a/tail", nil))
+		ServeHTTP(answer, newLocalRequest(t.Context(), http.MethodGet, "http://localhost/v1/resources/websocket/a/tail", nil))
 	if answer.Code != http.StatusForbidden {
 		t.Errorf("got %d; want 403", answer.Code)
 	}

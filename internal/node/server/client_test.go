@@ -26,7 +26,7 @@ func (g *securedNode) addPeer(other *securedNode, holds string) {
 
 // nodeRecord returns the value of the node's key in etcd.
 func (g *securedNode) nodeRecord() cluster.Node {
-	n := cluster.Node{ID: g.id, Address: g.addr, Kinds: []string{"websocket"}, Life: cluster.Life{Boot: "this", PIDNS: "this"}}
+	n := cluster.Node{ID: g.id, Address: g.addr}
 	g.access.Describe(&n)
 	return n
 }
@@ -65,59 +65,22 @@ func TestNodesAuthenticateEachOther(t *testing.T) {
 	}
 }
 
-// Nodes that have no access control yet forward messages without credentials and in plain HTTP. That is allowed only
-// for them, from their own address, and only for sending.
-func TestNodesWithoutAccessControl(t *testing.T) {
+// A token sent in plaintext is exposed to eavesdroppers, so a port with TLS rejects it.
+func TestPlaintextIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
 	ca.Leaf("node")
 	b := startSecuredNode(t, "node-b", AccessOptions{
 		CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), RightsFile: replaceFile(t, filepath.Join(dir, "access"), accessLines),
-	}, "feed")
-	old := cluster.Node{ID: "old", Address: "127.0.0.1:1", Kinds: []string{"websocket"}, Life: cluster.Life{Boot: "this", PIDNS: "this"}}
-	see := func(n cluster.Node) {
-		b.info = cluster.ClusterInfo{Self: b.id, Nodes: []cluster.NodeInfo{{ID: b.id, Node: b.nodeRecord()}, {ID: n.ID, Node: n, State: "ready"}}}
-	}
+	})
 	b.url = "http://" + b.addr
-	const send = "/v1/resources/websocket/feed/send"
-	see(old)
-	if status, body := b.request(t, nil, "POST", send, forwardedByHeader, "old"); status != 200 {
-		t.Errorf("passed on by a node without access control: %d %s", status, body)
-	}
-	if !strings.Contains(b.log.String(), `by="node old"`) {
-		t.Errorf("log: %s", b.log)
-	}
-	for name, c := range map[string]struct {
-		path, by string
-		change   func(*cluster.Node)
-	}{
-		"nobody's":                   {send, "", func(*cluster.Node) {}},
-		"of no node":                 {send, "gone", func(*cluster.Node) {}},
-		"something else":             {"/v1/events/orders", "old", func(*cluster.Node) {}},
-		"another address":            {send, "old", func(n *cluster.Node) { n.Address = "192.0.2.1:7376" }},
-		"another machine's loopback": {send, "old", func(n *cluster.Node) { n.Life.Boot = "other" }},
-		"a node with credentials":    {send, "old", func(n *cluster.Node) { n.Identified = true }},
-		"a node that can't send":     {send, "old", func(n *cluster.Node) { n.Kinds = []string{"job"} }},
-	} {
-		n := old
-		c.change(&n)
-		see(n)
-		var header []string
-		if c.by != "" {
-			header = []string{forwardedByHeader, c.by}
-		}
-		if status, body := b.request(t, nil, "POST", c.path, header...); status != http.StatusUnauthorized || !strings.Contains(body, "https://") {
-			t.Errorf("%s: %d %s", name, status, body)
-		}
-	}
-	// A token sent in plaintext is exposed to eavesdroppers, so it is rejected.
-	if status, _ := b.request(t, nil, "POST", "/v1/events/orders", "Authorization", "Bearer "+publishToken); status != http.StatusUnauthorized {
-		t.Errorf("a token in clear: %d", status)
+	status, body := b.request(t, nil, "POST", "/v1/events/orders", "Authorization", "Bearer "+publishToken)
+	if status != http.StatusUnauthorized || !strings.Contains(body, "https://") {
+		t.Errorf("a token in clear: %d %s", status, body)
 	}
 }
 
-// A node without credentials for other nodes is trusted only if it admits every client itself. Otherwise its errors
-// say what to configure.
+// A node without credentials for other nodes is not trusted, and its errors say what to configure.
 func TestNodesWithoutCredentials(t *testing.T) {
 	const send = "/v1/resources/websocket/feed/send"
 	restricted := AccessOptions{RightsFile: replaceFile(t, filepath.Join(t.TempDir(), "access"), "oncall read,operate "+operateToken)}
@@ -126,7 +89,7 @@ func TestNodesWithoutCredentials(t *testing.T) {
 		options         AccessOptions
 		named, forwards int // the status for a client that names the node, and for one that sends through it
 	}{
-		{"open", AccessOptions{}, 200, 200},
+		{"without access control", AccessOptions{}, 401, 503},
 		{"restricted", restricted, 401, 503},
 		{"read-only", AccessOptions{ReadOnly: true}, 401, 403},
 	} {

@@ -52,7 +52,7 @@ func (n *batchNode) post(t *testing.T, body string) (status int, result batchRes
 			return nil
 		}}),
 	})
-	request := httptest.NewRequest(http.MethodPost, "http://localhost/v1/events/orders", strings.NewReader(body))
+	request := newLocalRequest(t.Context(), http.MethodPost, "http://localhost/v1/events/orders", strings.NewReader(body))
 	request.Header.Set("Content-Type", typeBatch)
 	answer := httptest.NewRecorder()
 	h.ServeHTTP(answer, request)

@@ -310,7 +310,7 @@ func TestTopicQueriesAreBounded(t *testing.T) {
 		},
 	})
 	get := func() int {
-		request := httptest.NewRequest(http.MethodGet, "/v1/events/orders", nil)
+		request := newLocalRequest(t.Context(), http.MethodGet, "/v1/events/orders", nil)
 		request.Host = "localhost"
 		answer := httptest.NewRecorder()
 		h.ServeHTTP(answer, request)
@@ -346,7 +346,7 @@ func TestFullTopicIsReported(t *testing.T) {
 		}),
 	})
 	for topic, want := range map[string]int{"full": http.StatusTooManyRequests, "orders": http.StatusCreated} {
-		request := httptest.NewRequest(http.MethodPost, "/v1/events/"+topic, strings.NewReader("1"))
+		request := newLocalRequest(t.Context(), http.MethodPost, "/v1/events/"+topic, strings.NewReader("1"))
 		request.Host = "localhost"
 		answer := httptest.NewRecorder()
 		h.ServeHTTP(answer, request)

@@ -318,7 +318,7 @@ func TestSearchAmongManyResources(t *testing.T) {
 		status, _ := n.memory.Get(cluster.StatusPath(ws("a")))
 		n.records = append(n.records, status)
 		answer := httptest.NewRecorder()
-		n.handler().ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://127.0.0.1/v1/resources?state=troubled", nil))
+		n.handler().ServeHTTP(answer, newLocalRequest(t.Context(), http.MethodGet, "http://127.0.0.1/v1/resources?state=troubled", nil))
 		var page struct{ Items []struct{ ID string } }
 		if err := json.Unmarshal(answer.Body.Bytes(), &page); err != nil || answer.Code != http.StatusOK {
 			t.Fatalf("want a page, got %d: %v\n%s", answer.Code, err, answer.Body)

@@ -18,7 +18,6 @@ import (
 )
 
 const (
-	sendPath = "/v1/resources/{kind}/{id}/send"
 	// maxSending limits concurrent send requests, whose bodies are held in memory.
 	maxSending = 64
 	// sendTimeout limits one send request, including forwarding to another node.

@@ -107,8 +107,8 @@ func debugHandler() http.Handler {
 
 // Listen wraps ln for TLS, if the port has a certificate.
 //
-// The first byte of each connection selects TLS or plaintext. Health checks use plain HTTP, and so do the nodes that
-// have no access control yet when they forward messages. authorize refuses all other plaintext requests.
+// The first byte of each connection selects TLS or plaintext. Health checks use plain HTTP, and authorize refuses all
+// other plaintext requests.
 func (a *Access) Listen(ln net.Listener) net.Listener {
 	if !a.Secure() {
 		return ln

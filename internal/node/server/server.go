@@ -63,7 +63,7 @@ type Options struct {
 	// AllowedHosts are additional names that the Host header may have, each with or without a port. A name with a
 	// leading dot matches all its subdomains. localhost and IP addresses are always allowed.
 	AllowedHosts []string
-	Access       *Access      // access control; if nil, every client has every permission but put
+	Access       *Access      // access control; if nil, local clients have every permission but put
 	Log          *slog.Logger // if nil, nothing is logged
 }
 
@@ -82,6 +82,8 @@ const (
 	// maxLoopQueries limits concurrent queries of the loop. The loop serves them between its own iterations, and
 	// readers must not delay its lease renewals.
 	maxLoopQueries = 2
+	// metricsPath is served to every client unless the node has access control.
+	metricsPath = "/metrics"
 )
 
 // New returns the handler of all routes of a node. It is safe for concurrent use.
@@ -197,7 +199,7 @@ type route struct {
 func (s *server) routes() []route {
 	routes := []route{
 		{"GET", "/{$}", "this list, or the web page for browsers", s.serveIndex, permRead},
-		{"GET", "/metrics", "metrics for Prometheus", s.Metrics.ServeHTTP, permRead},
+		{"GET", metricsPath, "metrics for Prometheus", s.Metrics.ServeHTTP, permRead},
 		{"GET", "/healthz", "liveness: 200 while the node itself works, whether or not etcd does; ?verbose lists each check", s.serveLiveness, permNone},
 		{"GET", "/livez", "the same, under its Kubernetes name", s.serveLiveness, permNone},
 		{"GET", "/-/healthy", "the same, under its Prometheus name", s.serveLiveness, permNone},
@@ -230,7 +232,7 @@ func (s *server) routes() []route {
 	}
 	if s.Send != nil {
 		routes = append(routes, route{
-			"POST", sendPath, "send the body as a message on a websocket; responds once it is written to the connection", s.serveSend, permOperate,
+			"POST", "/v1/resources/{kind}/{id}/send", "send the body as a message on a websocket; responds once it is written to the connection", s.serveSend, permOperate,
 		})
 	}
 	for _, r := range s.ExtraRoutes {

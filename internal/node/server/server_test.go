@@ -232,14 +232,14 @@ func TestConcurrentLoopQueriesAreLimited(t *testing.T) {
 	var done sync.WaitGroup
 	for range maxLoopQueries {
 		done.Go(func() {
-			handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "http://localhost/v1/cluster", nil))
+			handler.ServeHTTP(httptest.NewRecorder(), newLocalRequest(t.Context(), "GET", "http://localhost/v1/cluster", nil))
 		})
 		<-inside
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	answer := httptest.NewRecorder()
-	handler.ServeHTTP(answer, httptest.NewRequestWithContext(ctx, "GET", "http://localhost/v1/cluster", nil))
+	handler.ServeHTTP(answer, newLocalRequest(ctx, "GET", "http://localhost/v1/cluster", nil))
 	if answer.Code != 503 || len(inside) > 0 {
 		t.Errorf("the third is answered %d, and let in: %t", answer.Code, len(inside) > 0)
 	}
