@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/callback"
 )
 
 // EventType identifies the kind of an Event.
@@ -195,6 +197,8 @@ type ResourceInfo struct {
 	State   string       `json:"state"`
 	Error   string       `json:"last_error,omitempty"`
 	Pending *PendingInfo `json:"pending,omitempty"`
+	// LastLine belongs to Error; see Status.LastLine.
+	LastLine string `json:"-"`
 	// ErrorSince is Status.Since of a resource that fails on this node, even if the status could not be written. It is
 	// zero for the first second of a failure.
 	ErrorSince time.Time `json:"-"`
@@ -224,8 +228,11 @@ type Status struct {
 	Tried []string `json:"tried,omitempty"`
 	// NotHere means that the nodes in Tried can never run the resource, but another node may.
 	NotHere bool `json:"not_here,omitempty"`
+	// LastLine is the last line of the failed command's standard error. It may quote a secret, so only the status key
+	// has it, and no other JSON.
+	LastLine string `json:"-"`
 
-	// Copies of the retryState fields, set only at the holder.
+	// Copies of the retryState fields.
 	delay     time.Duration
 	retryAt   Instant
 	refusedBy []TermID
@@ -665,7 +672,7 @@ func (l *Loop) describeResource(s *slot) ResourceInfo {
 		c := h.condition()
 		info.State = c.State
 		if c.Err != nil {
-			info.Error, info.ErrorSince = c.Err.Error(), h.retry.since
+			info.Error, info.LastLine, info.ErrorSince = c.Err.Error(), callback.LastLine(c.Err), h.retry.since
 		} else if h.warning != nil {
 			info.Error, info.ErrorSince = specWarningPrefix+h.warning.Error(), h.retry.since
 		}

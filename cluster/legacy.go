@@ -2,13 +2,28 @@ package cluster
 
 import (
 	"errors"
+	"regexp"
 	"strings"
+	"sync"
 )
 
 // isLegacyQuarantine reports whether s is the status with which releases up to 0.2 gave a resource up after 50 failures
 // in a row. Such a resource is retried.
 func (s *Status) isLegacyQuarantine() bool {
 	return s.State == stateQuarantined && strings.HasPrefix(s.Error, "given up after it failed ")
+}
+
+// legacyCommandError matches the errors of drm work to which releases up to 0.7 appended the command's last line.
+var legacyCommandError = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?s)^(exit code \d+|ended by signal \d+ \(.*?\)|the command keeps exiting at once .*? in each run): (.*)`)
+})
+
+// SplitLegacyError separates such a line from its error. It returns any other text as the error.
+func SplitLegacyError(text string) (err, lastLine string) {
+	if parts := legacyCommandError().FindStringSubmatch(text); parts != nil {
+		return parts[1], parts[2]
+	}
+	return text, ""
 }
 
 // IsOverlooked reports whether an error from Check concerns only a mistake that earlier versions of the kind accepted:

@@ -70,22 +70,21 @@ func (h *hold) adoptStatus(rec Record, version string, now Instant) {
 	if rec.Deleted {
 		return
 	}
-	var s Status
-	stored := storedStatus{Status: &s}
-	if json.Unmarshal(rec.Value, &stored) != nil || s.State == "" {
+	s, err := DecodeStatus(rec.Value)
+	if err != nil || s.State == "" {
 		return
 	}
-	h.stored.status, s.refusedBy = &s, stored.RefusedBy
+	h.stored.status = &s
 	h.stored.hasLastGood = h.stored.hasLastGood || s.State == stateInvalid // to be deleted once the spec is valid
-	if s.SpecRev != h.specRev || stored.Crashed != nil && !slices.Contains(stored.Crashed, build.Identify(version)) {
+	if s.SpecRev != h.specRev || s.crashed != nil && !slices.Contains(s.crashed, build.Identify(version)) {
 		return
 	}
 	t := h.mutableRetry()
-	t.since, t.tried, t.inheritedAttempts, t.crashed = s.Since, s.Tried, s.Attempts, stored.Crashed
+	t.since, t.tried, t.inheritedAttempts, t.crashed = s.Since, s.Tried, s.Attempts, s.crashed
 	if s.NotHere {
 		return // the earlier holder's error doesn't apply to this node
 	}
-	state := s.State
+	state, failure := s.State, callback.WithLastLine(errors.New(s.Error), s.LastLine)
 	if s.isLegacyQuarantine() {
 		state = stateFailed
 	}
@@ -93,7 +92,7 @@ func (h *hold) adoptStatus(rec Record, version string, now Instant) {
 	case stateStopping: // the earlier holder's runner was stuck, which says nothing about the next
 		return
 	case stateQuarantined:
-		h.refused = refusal{state: s.State, rev: s.SpecRev, err: errors.New(s.Error)}
+		h.refused = refusal{state: s.State, rev: s.SpecRev, err: failure}
 		return
 	case stateDone:
 		h.refused = refusal{state: s.State, rev: s.SpecRev}
@@ -106,12 +105,12 @@ func (h *hold) adoptStatus(rec Record, version string, now Instant) {
 		}
 		return
 	case stateFailed:
-		t.failures, t.err, t.delay = s.Attempts, errors.New(s.Error), min(time.Duration(stored.Delay), maxDelay)
+		t.failures, t.err, t.delay = s.Attempts, failure, min(s.delay, maxDelay)
 	default:
 		if s.Error == "" { // there was only a warning
 			return
 		}
-		t.lastCondition = &Condition{State: s.State, Err: errors.New(s.Error), Attempts: s.Attempts, NextTry: s.NextTry}
+		t.lastCondition = &Condition{State: s.State, Err: failure, Attempts: s.Attempts, NextTry: s.NextTry}
 	}
 	t.retryAt = now.Add(min(max(time.Until(s.NextTry), 0), max(maxRestartDelay, t.delay)))
 	s.retryAt = t.retryAt
@@ -441,11 +440,23 @@ type storedStatus struct {
 	// RefusedBy is retryState.refusedBy.
 	RefusedBy []TermID `json:"refused_by,omitempty"`
 	Crashed   []string `json:"crashed,omitempty"` // retryState.crashed
+	LastLine  string   `json:"last_line,omitempty"`
+}
+
+// DecodeStatus decodes the value of a status key.
+func DecodeStatus(value []byte) (s Status, err error) {
+	stored := storedStatus{Status: &s}
+	err = json.Unmarshal(value, &stored)
+	s.delay, s.refusedBy, s.crashed, s.LastLine = time.Duration(stored.Delay), stored.RefusedBy, stored.Crashed, stored.LastLine
+	if s.LastLine == "" {
+		s.Error, s.LastLine = SplitLegacyError(s.Error)
+	}
+	return s, err
 }
 
 // encodeStatus encodes the value of a status key.
 func encodeStatus(s *Status) []byte {
-	stored := storedStatus{s, Duration(s.delay), s.refusedBy, s.crashed}
+	stored := storedStatus{s, Duration(s.delay), s.refusedBy, s.crashed, s.LastLine}
 	text, err := json.Marshal(stored)
 	if err != nil { // a runner has reported a time that JSON can't hold
 		s.NextTry = time.Time{}
@@ -465,7 +476,7 @@ func (l *Loop) buildStatus(h *hold, c Condition, now Instant) *Status {
 		Since: t.since, SpecRev: h.specRev, Tried: t.tried, NotHere: IsNotHere(c.Err), delay: t.delay, retryAt: t.retryAt,
 		refusedBy: t.refusedBy,
 	}
-	s.Error, s.Warning = truncateError(c.Err), truncateError(h.warning)
+	s.Error, s.LastLine, s.Warning = truncateError(c.Err), callback.LastLine(c.Err), truncateError(h.warning)
 	if h.refused.state == stateInvalid && !h.isBlocked() {
 		s.Rejected = truncateError(h.refused.err)
 	}
@@ -499,7 +510,7 @@ func (s *Status) mustWriteNow(last *Status) bool {
 // sameAs reports whether s has the same content as last, ignoring times and the epoch.
 func (s *Status) sameAs(last *Status) bool {
 	return !s.mustWriteNow(last) && s.State == last.State && s.Error == last.Error && s.Warning == last.Warning &&
-		s.Attempts == last.Attempts && s.SpecRev == last.SpecRev
+		s.LastLine == last.LastLine && s.Attempts == last.Attempts && s.SpecRev == last.SpecRev
 }
 
 // clearStoredState deletes the status record and last valid spec of a hold that is about to be released, one key per
@@ -586,8 +597,8 @@ func Retry(ctx context.Context, commit func(context.Context, []Op) (Answer, erro
 	if spec.Deleted {
 		return nil, fmt.Errorf("retry %s: %w", k, ErrNoResource)
 	}
-	var s Status
-	if status.Deleted || json.Unmarshal(status.Value, &s) != nil {
+	s, err := DecodeStatus(status.Value)
+	if status.Deleted || err != nil {
 		return nil, nil
 	}
 	if !s.Retriable() {

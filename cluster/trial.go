@@ -12,6 +12,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/internal/base/doubt"
 	"github.com/drm-cluster/drm/internal/base/stall"
 )
@@ -392,7 +393,11 @@ func (l *Loop) recordSignature(h *hold, now Instant) {
 	}
 	t, f := h.retry, &l.failures
 	err := h.condition().Err
-	switch text, unanswered := truncateError(err), stall.Find(err).Unanswered; {
+	text := truncateError(err)
+	if line := callback.LastLine(err); line != "" { // most commands fail with the same exit code
+		text += ": " + line
+	}
+	switch unanswered := stall.Find(err).Unanswered; {
 	case text == t.signedError:
 	case unanswered.HasBegun():
 		t.signedError, t.signature = text, hashFailure(unanswered.Destination, h.key, unanswered.Cause)

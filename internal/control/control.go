@@ -68,6 +68,8 @@ type Config struct {
 	Publish func(context.Context, []events.Event) []events.Receipt
 	// TopicFull returns an error while a topic takes no more events.
 	TopicFull func(ctx context.Context, topic string) error
+	// HideLastLines leaves the last line of a command's standard error out of errors, because it may quote a secret.
+	HideLastLines bool
 }
 
 // Client operates one cluster. Its methods may be called concurrently.

@@ -62,8 +62,9 @@ type Resource struct {
 // place where a state or phase is decided.
 func (c *Client) Report(info cluster.ResourceInfo, records *Records) Resource {
 	r := Resource{ResourceInfo: info, Phase: Running, SpecRev: info.SpecRev}
+	r.Error = c.appendLastLine(info.Error, info.LastLine)
 	if records != nil {
-		r.Status = records.statuses[info.Key]
+		r.Status = c.withLastLine(records.statuses[info.Key])
 	}
 	if info.Pending != nil || info.Holder == "" {
 		r.markUnheld(c.cfg.StoreError)
@@ -79,7 +80,7 @@ func (c *Client) Report(info cluster.ResourceInfo, records *Records) Resource {
 	case alarm != "" && !r.hasFinalStatus():
 		if r.State == StateHeld && c.cfg.ReadOwn != nil {
 			if own, held := c.cfg.ReadOwn(info); held {
-				r.State, r.Error, r.ErrorSince = own.State, own.Error, own.ErrorSince
+				r.State, r.Error, r.ErrorSince = own.State, c.appendLastLine(own.Error, own.LastLine), own.ErrorSince
 			}
 		}
 		r.applyAlarm(alarm)
@@ -89,6 +90,14 @@ func (c *Client) Report(info cluster.ResourceInfo, records *Records) Resource {
 		r.applyRecords(records.reports[info.Key])
 	}
 	return r
+}
+
+// appendLastLine returns the error text of a command with its last line, unless c hides that.
+func (c *Client) appendLastLine(text, line string) string {
+	if line == "" || c.cfg.HideLastLines {
+		return text
+	}
+	return text + ": " + line
 }
 
 // hasFinalStatus reports whether Status stays true until the spec is put again.
@@ -370,6 +379,16 @@ type Status struct {
 
 func newStatus(s cluster.Status) *Status { return &Status{s, s.Epoch, s.SpecRev} }
 
+// withLastLine returns s, which may be nil, with the error that appendLastLine gives. It doesn't modify s.
+func (c *Client) withLastLine(s *Status) *Status {
+	if s == nil || s.LastLine == "" {
+		return s
+	}
+	shown := *s
+	shown.Error = c.appendLastLine(s.Error, s.LastLine)
+	return &shown
+}
+
 // Records are the keys that holders write about their resources, decoded.
 type Records struct {
 	claims   map[cluster.Key]claim
@@ -397,8 +416,7 @@ func (w *Records) add(r cluster.Record) {
 			w.claims[key] = c
 		}
 	case cluster.StatusRoot:
-		var s cluster.Status
-		if json.Unmarshal(r.Value, &s) == nil {
+		if s, err := cluster.DecodeStatus(r.Value); err == nil {
 			w.statuses[key] = newStatus(s)
 		}
 	case ReportRoot:
@@ -460,6 +478,9 @@ func (c *Client) Statuses(ctx context.Context, keys []cluster.Key) (map[cluster.
 	w := newRecords()
 	if err := c.readRoot(ctx, cluster.StatusRoot, keys, w); err != nil {
 		return nil, fmt.Errorf("read statuses: %w", err)
+	}
+	for key, s := range w.statuses {
+		w.statuses[key] = c.withLastLine(s)
 	}
 	return w.statuses, nil
 }

@@ -49,7 +49,7 @@ func (c *Client) retryUnlessDone(ctx context.Context, key cluster.Key) (Retry, e
 		return Retry{}, err
 	}
 	if status != nil {
-		return Retry{Key: key, Retried: status.Retriable(), Status: newStatus(*status)}, nil
+		return Retry{Key: key, Retried: status.Retriable(), Status: c.withLastLine(newStatus(*status))}, nil
 	}
 	events, err := c.retryEvents(ctx, key)
 	return Retry{Key: key, Retried: events > 0, Events: events}, err

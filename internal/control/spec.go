@@ -161,7 +161,7 @@ func (c *Client) PutIf(ctx context.Context, key cluster.Key, spec []byte, precon
 		if err := precondition(old.Rev); err != nil {
 			return nil, err
 		}
-		spec, invalid := c.checkSubmitted(ctx, key, spec, old.Value)
+		spec, invalid := c.checkSubmitted(ctx, key, spec)
 		switch {
 		case invalid != nil:
 			return nil, invalid
@@ -178,9 +178,8 @@ func (c *Client) PutIf(ctx context.Context, key cluster.Key, spec []byte, precon
 	return result, err
 }
 
-// checkSubmitted checks a spec that comes from outside this program. It returns the spec in UTF-8, and with the values
-// of stored that the client was shown as masks and has left unchanged.
-func (c *Client) checkSubmitted(ctx context.Context, key cluster.Key, spec, stored []byte) ([]byte, *InvalidSpecError) {
+// checkSubmitted checks a spec that comes from outside this program. It returns the spec in UTF-8.
+func (c *Client) checkSubmitted(ctx context.Context, key cluster.Key, spec []byte) ([]byte, *InvalidSpecError) {
 	spec, err := text.UTF8(spec)
 	if err != nil {
 		return nil, newInvalidSpecError(fmt.Errorf("the spec %w", err))
@@ -188,7 +187,6 @@ func (c *Client) checkSubmitted(ctx context.Context, key cluster.Key, spec, stor
 	if !bytes.HasPrefix(bytes.TrimSpace(spec), []byte("{")) {
 		return nil, newInvalidSpecError(errors.New(`the spec must be a JSON object, such as {"url": …}`))
 	}
-	spec = mask.Restore(spec, stored)
 	if field := mask.Find(spec); field != "" {
 		return nil, &InvalidSpecError{[]Mistake{{Field: field, Message: field + " " + mask.Problem}}}
 	}

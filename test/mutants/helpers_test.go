@@ -23,11 +23,6 @@ var helpersMutants = []mutant{
 		in:    "cmd/drm", test: "TestNoOutputShowsAnEchoedSecret", output: `the log shows a secret`,
 	},
 	{
-		rule: "A PUT never restores the value of a secret's name.", broken: "every mask is restored",
-		edits: []edit{{"internal/base/mask/spec.go", "return !s.certain })", "return true })"}},
-		in:    "internal/base/mask", test: "TestRestore", output: `a secret's name`,
-	},
-	{
 		rule: "Output is linear in the size of the data.", broken: "deep data is indented",
 		edits: []edit{{"internal/base/scan/depth.go", "added > int64(len(b))+freeIndentation", "added < 0"}},
 		in:    "internal/base/scan", test: "TestIndentIsLinear", output: `want them unchanged`,

@@ -60,3 +60,20 @@ func Delay(err error) time.Duration {
 	delayed, _ := errors.AsType[delayedError](err)
 	return delayed.delay
 }
+
+type commandError struct {
+	error
+	lastLine string
+}
+
+func (e commandError) Unwrap() error { return e.error }
+
+// WithLastLine returns err with the last line of a command's standard error. That line may quote a secret, so it is no
+// part of the error's text.
+func WithLastLine(err error, line string) error { return commandError{err, line} }
+
+// LastLine returns the line of an error that wraps one from WithLastLine, else "".
+func LastLine(err error) string {
+	command, _ := errors.AsType[commandError](err)
+	return command.lastLine
+}

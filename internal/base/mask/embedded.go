@@ -10,10 +10,7 @@ import (
 )
 
 // span is the part text[start:end] that is masked.
-type span struct {
-	start, end int
-	certain    bool // a name or a protocol says that it is a secret
-}
+type span struct{ start, end int }
 
 // replaceSpans replaces each group of overlapping or adjacent spans of text with Placeholder.
 func replaceSpans(text string, spans []span) string {
@@ -119,7 +116,7 @@ func (f *finder) judgeValue(start, end int, of secrecy, isParameter bool) {
 		}
 	}
 	if isLiteral && (of >= likely || of == suspect && isParameter) || !isPlain(value) {
-		f.spans = append(f.spans, span{start, end, of == secret})
+		f.spans = append(f.spans, span{start, end})
 	}
 }
 
@@ -280,7 +277,7 @@ func (f *finder) findKeys(text []byte) {
 		word := f.text[at[0]:at[1]]
 		if at[0] >= end && strings.ContainsFunc(word, unicode.IsDigit) && !isPlain(word) && (Text(word) != word || alternating().MatchString(word)) {
 			end = at[0] + len(keyWithPadding().FindString(f.text[at[0]:]))
-			f.spans = append(f.spans, span{at[0], end, false})
+			f.spans = append(f.spans, span{at[0], end})
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
@@ -21,15 +20,15 @@ const maxFields = 100
 // Spec masks the value of a secret's name (names.go), also inside a URL, form, XML document, frame or connection string
 // (embedded.go), and any value that looks like a key. It shows references, placeholders and expressions.
 func Spec(spec []byte) (masked json.RawMessage, fields []string, err error) {
-	if spec, err = normalizeSpec(spec); err != nil {
+	if spec, err = Normalize(spec); err != nil {
 		return nil, nil, err
 	}
 	var m masker
 	return m.maskJSON(spec, &place{}), m.fields, nil
 }
 
-// normalizeSpec returns a spec as valid JSON in UTF-8.
-func normalizeSpec(spec []byte) ([]byte, error) {
+// Normalize returns a spec as valid JSON in UTF-8.
+func Normalize(spec []byte) ([]byte, error) {
 	if spec = bytes.ToValidUTF8(text.OrBytes(spec), []byte("\uFFFD")); !scan.Valid(spec) {
 		return nil, fmt.Errorf("the spec is not JSON: %w", json.Unmarshal(spec, new(json.RawMessage)))
 	}
@@ -51,8 +50,6 @@ func ListSecrets(content string) (values []string, references []Reference) {
 
 // masker masks one document, and records what it has found.
 type masker struct {
-	onlyCertain bool // leave the values that may be harmless
-
 	fields     []string
 	values     []string
 	references []Reference
@@ -86,15 +83,12 @@ func (m *masker) maskString(value string, at *place) string {
 	case at.name == "from_env" || at.name == "from_file":
 		m.references = append(m.references, Reference{value, at.name == "from_file"})
 		if File(value) != value { // a secret in place of its name
-			spans = []span{{0, len(value), false}}
+			spans = []span{{0, len(value)}}
 		}
 	case (start[0] == '{' || start[0] == '[') && at.secrecy < likely && scan.Valid([]byte(value)):
 		return string(m.maskJSON([]byte(value), at))
 	default:
 		spans = findSecrets(value, at.secrecy, at.parent != nil && at.parent.name == "query")
-	}
-	if m.onlyCertain {
-		spans = slices.DeleteFunc(spans, func(s span) bool { return !s.certain })
 	}
 	for _, s := range spans {
 		m.values = append(m.values, value[s.start:s.end])
@@ -103,42 +97,6 @@ func (m *masker) maskString(value string, at *place) string {
 		m.fields = append(m.fields, at.formatPath())
 	}
 	return replaceSpans(value, spans)
-}
-
-// Restore returns spec with the masks replaced by what they stand for in stored, so that a client can put back what it
-// has read. That applies to each string, and each whole list, that is still as Spec shows it: in a changed list, a mask
-// could stand for any element. The value of a secret's name stays masked, or a client could have it sent elsewhere.
-func Restore(spec, stored []byte) []byte {
-	if !bytes.Contains(spec, []byte(Placeholder)) || !scan.Valid(spec) {
-		return spec
-	}
-	stored, err := normalizeSpec(stored)
-	if err != nil {
-		return spec
-	}
-	shown := indexFields(new(masker).maskJSON(stored, &place{}))
-	restored := indexFields((&masker{onlyCertain: true}).maskJSON(stored, &place{}))
-	return rewriteJSON(spec, &place{}, func(at *place, value []byte) []byte {
-		if isField(at, value) && bytes.Contains(value, []byte(Placeholder)) && scan.Equal(value, shown[at.id]) {
-			return restored[at.id]
-		}
-		return nil
-	})
-}
-
-// isField reports whether a value is a scalar or a list that is outside all lists.
-func isField(at *place, value []byte) bool { return !at.inList && value[0] != '{' }
-
-// indexFields returns the values of a document for which isField is true, by place.id.
-func indexFields(doc []byte) map[uint64][]byte {
-	fields := map[uint64][]byte{}
-	rewriteJSON(doc, &place{}, func(at *place, value []byte) []byte {
-		if isField(at, value) {
-			fields[at.id] = value
-		}
-		return nil
-	})
-	return fields
 }
 
 // Problem completes an error message that begins with the field that Find returned.

@@ -3,12 +3,9 @@ package mask
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/drm-cluster/drm/internal/base/scan"
 )
 
 // shownSpecs have no secret, or only references to secrets.
@@ -118,27 +115,6 @@ func TestSpecNamesFewFields(t *testing.T) {
 	}
 }
 
-func TestRestore(t *testing.T) {
-	const a, b = "550e8400-e29b-41d4-a716-446655440000", "6ba7b810-9dad-11d1-80b4-00c04fd430c8"
-	stored := fmt.Sprintf(`{"url":"https://h/%s/in","ids":[%[1]q,%q],"auth":{"token":"word"},"sub":{"tokens":[7],"token":"USDC"}}`, a, b)
-	for _, c := range []struct{ name, put, want string }{
-		{"unchanged", `{"n": 1, "ids": ["xxxxx", "xxxxx"], "url": "https:\/\/h\/xxxxx\/in"}`, fmt.Sprintf(`{"n": 1, "ids": [%q,%q], "url": "https://h/%[1]s/in"}`, a, b)},
-		{"a name that may be harmless", `{"sub":{"tokens":["xxxxx"],"token":"xxxxx"}}`, `{"sub":{"tokens":[7],"token":"USDC"}}`},
-		{"another host", `{"url":"https://other/xxxxx/in"}`, ""},
-		{"another field", `{"sink":{"url":"https://h/xxxxx/in"}}`, ""},
-		{"a changed list", `{"ids":["xxxxx"]}`, ""},
-		{"a secret's name", `{"auth":{"token":"xxxxx"}}`, ""},
-		{"no JSON", `{"url":"https://h/xxxxx/in"`, ""},
-	} {
-		if c.want == "" {
-			c.want = c.put
-		}
-		if got := Restore([]byte(c.put), []byte(stored)); string(got) != c.want {
-			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
-		}
-	}
-}
-
 func TestFind(t *testing.T) {
 	for spec, want := range map[string]string{
 		`{"url":"wss://a.example/ws/xxxxx"}`:        "url",
@@ -161,7 +137,7 @@ func TestFind(t *testing.T) {
 	}
 }
 
-// FuzzSpec checks that a spec that is read and put back is either the same or rejected.
+// FuzzSpec checks that a masked spec is either unchanged, or rejected if it is put.
 func FuzzSpec(f *testing.F) {
 	for _, spec := range shownSpecs {
 		f.Add(spec)
@@ -173,7 +149,7 @@ func FuzzSpec(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		quoted, _ := json.Marshal(map[string]string{"a": text})
 		for _, spec := range [][]byte{[]byte(text), quoted} {
-			spec, err := normalizeSpec(spec)
+			spec, err := Normalize(spec)
 			if err != nil || !bytes.HasPrefix(spec, []byte(`{"a`)) || bytes.Contains(spec, []byte(Placeholder)) {
 				continue
 			}
@@ -183,9 +159,6 @@ func FuzzSpec(f *testing.F) {
 			}
 			if fields != nil && Find(shown) == "" {
 				t.Fatalf("%s is shown as %s, in which Find sees no mask", spec, shown)
-			}
-			if back := Restore(shown, spec); Find(back) == "" && !scan.Equal(back, spec) {
-				t.Fatalf("%s is put back as %s", spec, back)
 			}
 		}
 	})

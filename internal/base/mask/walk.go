@@ -3,7 +3,6 @@ package mask
 import (
 	"bytes"
 	"encoding/json"
-	"hash/maphash"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,21 +15,13 @@ type place struct {
 	parent  *place
 	name    string // of the member; empty for an element of a list
 	index   int    // in the list
-	id      uint64 // a hash of the names from the root, which is cheaper than a path in a deep document
-	inList  bool   // the value is an element of a list, or is inside one
 	secrecy secrecy
 	label   secrecy // of the next value inside this one, as in {"name": "password", "value": …} and ["--password", …]
 }
 
-var placeSeed = maphash.MakeSeed()
-
 // enterMember returns the place of a member of the object at p.
 func (p *place) enterMember(name string) *place {
-	type step struct {
-		parent uint64
-		name   string
-	}
-	member := &place{parent: p, name: name, index: -1, id: maphash.Comparable(placeSeed, step{p.id, name}), inList: p.inList}
+	member := &place{parent: p, name: name, index: -1}
 	switch isAuth := p.name == "auth" && p.parent.secrecy != secret; {
 	case isAuth && slices.Contains(authSettings, name):
 	case p.secrecy >= likely:
@@ -45,7 +36,7 @@ func (p *place) enterMember(name string) *place {
 
 // enterElement returns the place of an element of the list at p.
 func (p *place) enterElement(index int) *place {
-	element := &place{parent: p, index: index, inList: true, secrecy: max(p.secrecy, p.label)}
+	element := &place{parent: p, index: index, secrecy: max(p.secrecy, p.label)}
 	p.label = harmless
 	return element
 }

@@ -351,8 +351,8 @@ func (tl *timeline) handoffEntry(was resource, c cluster.ClaimValue, rev int64) 
 // rewrites the status while the failure lasts.
 func (tl *timeline) foldStatus(path string, r cluster.Record) {
 	was, failing := tl.troubled[path]
-	var s cluster.Status
-	if !r.Deleted && json.Unmarshal(r.Value, &s) != nil {
+	s, err := cluster.DecodeStatus(r.Value)
+	if !r.Deleted && err != nil {
 		return
 	}
 	why := s.Trouble()

@@ -283,7 +283,8 @@ func (tl *timeline) adoptHistory(t *Result) {
 			tl.startRev = imported.ID
 			continue
 		}
-		e := &entry{cause: cause{imported.What, imported.Node, imported.Why}, id: imported.ID, rev: imported.ID, at: imported.At, last: times.Later(imported.At, imported.Until), until: imported.Until}
+		why, _ := cluster.SplitLegacyError(imported.Why) // the history is shown to clients that may not see last lines
+		e := &entry{cause: cause{imported.What, imported.Node, why}, id: imported.ID, rev: imported.ID, at: imported.At, last: times.Later(imported.At, imported.Until), until: imported.Until}
 		for i, m := range imported.Moves {
 			e.moves = append(e.moves, m.toInternal())
 			e.rev, e.last = max(e.rev, m.Rev), times.Later(e.last, m.At)

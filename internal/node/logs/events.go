@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/callback"
 )
 
 // linesPerSecond is the rate limit for log lines about single resources. A node that takes over thousands of resources
@@ -178,6 +179,7 @@ func eventAttrs(e cluster.Event) []slog.Attr {
 	add(e.Gap > 0, slog.Duration("gap", e.Gap))
 	add(e.Gap > 0 && e.Reason == cluster.ChangeTakeover, slog.Bool("gap_is_upper_bound", true))
 	add(e.Err != nil, slog.Any("err", errors.Join(e.Err))) // Join hides a MarshalJSON, so that err is always text
+	add(callback.LastLine(e.Err) != "", slog.String("last_line", callback.LastLine(e.Err)))
 	return attrs
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 // withAuthorization returns a handler that serves route only to authorized clients.
@@ -89,4 +90,20 @@ func (s *server) authorize(route route, r *http.Request) (principal, error) {
 		return client, httpError{http.StatusForbidden, fmt.Sprintf("%s lacks the permission %s; see this node's --access-file", client.name, strings.ReplaceAll(route.permission.String(), ",", " or "))}
 	}
 	return client, nil
+}
+
+// seesSpecs reports whether the sender of r, who is authorized, may see specs and the last lines of commands, both of
+// which may have secrets. mayPut is false for a local client of a node without access control.
+func (s *server) seesSpecs(r *http.Request) (sees, mayPut bool) {
+	client, err := s.Access.authenticate(r)
+	mayPut = client.permissions&permPut != 0
+	return mayPut || err == nil && !s.Access.Asks(), mayPut
+}
+
+// controlFor returns the client that makes the reports for the sender of r.
+func (s *server) controlFor(r *http.Request) *control.Client {
+	if sees, _ := s.seesSpecs(r); sees {
+		return s.fullControl
+	}
+	return s.Control
 }

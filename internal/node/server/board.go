@@ -55,7 +55,7 @@ func (s *server) serveBoard(w http.ResponseWriter, r *http.Request) {
 	q, err := parseQuery(r, "q")
 	var response *boardResponse
 	if err == nil {
-		response, err = s.buildBoard(ctx, maxBoardResources, q.Get("q"))
+		response, err = s.buildBoard(ctx, s.controlFor(r), maxBoardResources, q.Get("q"))
 	}
 	if err != nil {
 		s.writeError(w, err)
@@ -66,7 +66,7 @@ func (s *server) serveBoard(w http.ResponseWriter, r *http.Request) {
 
 // buildBoard builds the board of the resources that match searchText, or of all if it is empty. If the cluster has more
 // than limit resources, it returns counts and at most maxBoardHighlights resources.
-func (s *server) buildBoard(ctx context.Context, limit int, searchText string) (*boardResponse, error) {
+func (s *server) buildBoard(ctx context.Context, reporter *control.Client, limit int, searchText string) (*boardResponse, error) {
 	// The change stream resumes from this revision, so it repeats any change made while the board is built.
 	before, err := s.fetchClusterInfo(ctx)
 	if err != nil {
@@ -88,7 +88,7 @@ func (s *server) buildBoard(ctx context.Context, limit int, searchText string) (
 	search := control.NewSearch(searchText, before.Nodes)
 	counts := map[boardCount]int{}
 	err = s.visitResources(ctx, func(info cluster.ResourceInfo) {
-		report := s.Control.Report(info, records)
+		report := reporter.Report(info, records)
 		if !search.Match(&report) {
 			return
 		}
@@ -247,7 +247,7 @@ func (s *server) serveWebPage(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()
-	if board, err := s.buildBoard(ctx, maxWebPageResources, ""); err != nil {
+	if board, err := s.buildBoard(ctx, s.controlFor(r), maxWebPageResources, ""); err != nil {
 		v.Error = err.Error()
 	} else {
 		v.Stale, v.Nodes, v.Total = board.Stale, board.cluster.Nodes, board.cluster.Resources

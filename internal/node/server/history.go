@@ -235,6 +235,7 @@ const (
 type changeStream struct {
 	*server
 	w         http.ResponseWriter
+	request   *http.Request
 	buffer    bytes.Buffer   // events that are not flushed yet
 	sentAt    time.Time      // time of the last flush
 	lastStale *cluster.Stale // the staleness last reported to the client
@@ -270,7 +271,7 @@ func (s *server) serveChanges(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	setStreamHeaders(w)
-	_ = (&changeStream{server: s, w: w, alarm: alarmScan{name: s.Control.Alarm()}}).run(r.Context(), after != "", rev) // a disconnected client reconnects by itself
+	_ = (&changeStream{server: s, w: w, request: r, alarm: alarmScan{name: s.Control.Alarm()}}).run(r.Context(), after != "", rev) // a disconnected client reconnects by itself
 }
 
 // run sends changes until ctx ends or a write fails. If resumed is set it starts after the revision after, and
@@ -374,7 +375,7 @@ func (s *changeStream) addCurrentState(ctx context.Context, nodes []string, reso
 		if err != nil {
 			return err
 		}
-		reports, err := s.Control.Reports(ctx, found...)
+		reports, err := s.controlFor(s.request).Reports(ctx, found...)
 		if err != nil && !s.reportStaleness() { // the phases are unknown, and only the reset after an outage corrects them
 			return err
 		}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -70,13 +71,14 @@ func (s *server) listResources(r *http.Request) (any, error) {
 	if q.Get("state") != "" {
 		states = strings.Split(q.Get("state"), ",")
 	}
-	return s.resourcePage(r.Context(), kind, control.NewStateFilter(states...), after, limit)
+	return s.resourcePage(r, kind, control.NewStateFilter(states...), after, limit)
 }
 
 // resourcePage returns the first limit resources after a key that the filter selects. If they are not the very next
 // ones, it lists the records of all resources once, and reads the keys only of those that the filter then selects.
 // Healthy resources have no records but their claims, so a search for trouble among them reads almost nothing.
-func (s *server) resourcePage(ctx context.Context, kind string, filter control.StateFilter, after cluster.Key, limit int) (pageResponse, error) {
+func (s *server) resourcePage(r *http.Request, kind string, filter control.StateFilter, after cluster.Key, limit int) (pageResponse, error) {
+	ctx, reporter := r.Context(), s.controlFor(r)
 	page := pageResponse{Stale: s.staleness(), Items: []resourceResponse{}}
 	var records *control.Records
 	// One more than the limit shows whether there is a next page.
@@ -88,10 +90,10 @@ func (s *server) resourcePage(ctx context.Context, kind string, filter control.S
 		candidates := infos
 		if records != nil {
 			candidates = slices.DeleteFunc(slices.Clone(infos), func(info cluster.ResourceInfo) bool {
-				return !filter.Match(new(s.Control.Report(info, records)))
+				return !filter.Match(new(reporter.Report(info, records)))
 			})
 		}
-		reports, err := s.Control.Reports(ctx, candidates...)
+		reports, err := reporter.Reports(ctx, candidates...)
 		if err != nil && page.Stale == nil { // the holders are useful even without phases
 			page.Warnings = []string{"phases are unknown: " + err.Error()}
 		}
@@ -123,7 +125,7 @@ func (s *server) getResource(w http.ResponseWriter, r *http.Request) {
 	s.loopHandler(func(r *http.Request) (any, error) { return s.describeResource(w.Header(), r) })(w, r)
 }
 
-// describeResource returns one resource with its masked spec, and sets the ETag in header. If etcd can't be read, it
+// describeResource returns one resource with its spec, and sets the ETag in header. If etcd can't be read, it
 // returns the resource from the view, without the spec.
 func (s *server) describeResource(header http.Header, r *http.Request) (any, error) {
 	key, err := keyWithoutQuery(r)
@@ -139,22 +141,34 @@ func (s *server) describeResource(header http.Header, r *http.Request) (any, err
 	if known {
 		view = &info
 	}
-	report, spec, err := s.Control.Detail(r.Context(), key, view, viewRev)
+	report, spec, err := s.controlFor(r).Detail(r.Context(), key, view, viewRev)
 	switch {
 	case errors.Is(err, cluster.ErrNoResource), err == nil && spec.Deleted: // the view may lag behind a removal
 		return nil, s.resourceNotFound(key)
 	case err != nil && !known:
 		return nil, err
 	case err != nil:
-		return detailResponse{resourceResponse: s.newResourceResponse(s.Control.Report(info, nil)), Stale: s.staleness(), SpecError: "etcd was not read: " + err.Error()}, nil
+		return detailResponse{resourceResponse: s.newResourceResponse(s.controlFor(r).Report(info, nil)), Stale: s.staleness(), SpecError: "etcd was not read: " + err.Error()}, nil
 	}
 	d := detailResponse{resourceResponse: s.newResourceResponse(report), Status: report.Status}
-	d.Spec, d.Redacted, err = mask.Spec(spec.Value)
+	d.Spec, d.Redacted, err = s.showSpec(r, spec.Value)
 	if err != nil {
 		d.SpecError = err.Error()
 	}
 	header.Set("ETag", entityTag(spec.Rev))
 	return d, precondition(r)(spec.Rev)
+}
+
+// showSpec returns a spec as the sender of r may see it, and its masked fields. Only the permission put shows secrets.
+func (s *server) showSpec(r *http.Request, spec []byte) (shown json.RawMessage, masked []string, err error) {
+	switch sees, mayPut := s.seesSpecs(r); {
+	case mayPut:
+		shown, err = mask.Normalize(spec)
+		return shown, nil, err
+	case sees:
+		return mask.Spec(spec)
+	}
+	return nil, nil, errors.New("specs are shown only to clients with the permission put")
 }
 
 // explainPlacement handles GET /v1/resources/{kind}/{id}/explain, using the plan that all nodes compute.
@@ -167,7 +181,7 @@ func (s *server) explainPlacement(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	e, err := s.Control.Explain(r.Context(), snapshot, key)
+	e, err := s.controlFor(r).Explain(r.Context(), snapshot, key)
 	if errors.Is(err, cluster.ErrNoResource) {
 		return nil, s.resourceNotFound(key)
 	} else if err != nil {
@@ -229,7 +243,7 @@ func (s *server) retryResource(r *http.Request) (any, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), retryTimeout)
 	defer cancel()
-	result, err := s.Control.Retry(ctx, key)
+	result, err := s.controlFor(r).Retry(ctx, key)
 	return result, markConflict(err)
 }
 

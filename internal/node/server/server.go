@@ -132,12 +132,13 @@ func newServer(o Options) *server {
 		s.Prefix = "/drm/"
 	}
 	// Fail fast while the view is stale. A request to an unreachable etcd would hold a loop slot until it times out.
-	s.Control = o.Control.WithCheck(func(context.Context) error {
+	s.fullControl = o.Control.WithCheck(func(context.Context) error {
 		if stale := s.staleness(); stale != nil {
 			return stale
 		}
 		return nil
 	})
+	s.Control = s.fullControl.WithConfig(func(cfg *control.Config) { cfg.HideLastLines = true })
 	return s
 }
 
@@ -171,6 +172,7 @@ func (s *server) newHandler(routes []route) http.Handler {
 
 type server struct {
 	Options
+	fullControl    *control.Client // Control with the last lines of commands; see controlFor
 	served         []route
 	probesOnly     bool          // serves only health and metrics
 	loopSlots      chan struct{} // semaphore for queries of the loop

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/callback"
 )
 
 const (
@@ -35,7 +37,8 @@ func (w *Work) repeatCommand(ctx context.Context, h *holding) error {
 		}
 		if err := quick.recordRun(run); err != nil {
 			if quick == maxQuickExits {
-				w.Node.Log().Warn("the command does not stay running", "kind", h.resource.Kind, "resource", h.resource.ID, "err", err)
+				w.Node.Log().Warn("the command does not stay running", "kind", h.resource.Kind, "resource", h.resource.ID, "err", err,
+					"last_line", run.lastLine)
 			}
 			h.status.update("restarting", err)
 		} else {
@@ -65,7 +68,7 @@ func (q *quickExits) recordRun(run runResult) error {
 	if *q < maxQuickExits {
 		return nil
 	}
-	return appendLastLine(errQuickExits, run.lastLine)
+	return callback.WithLastLine(errQuickExits, run.lastLine)
 }
 
 // awaitRestart waits until the command may start again after run, or returns the error of ctx. A node that is leaving

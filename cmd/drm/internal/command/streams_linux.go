@@ -268,7 +268,8 @@ func (r *stderrRelay) Write(b []byte) (int, error) {
 }
 
 // awaitLastLine waits up to stderrTimeout for the end of the output, and returns its last line with secrets masked.
-// savePath is the value of $DRM_SAVE, which would otherwise be masked too.
+// The line goes to etcd, whose readers must not get the node's own secrets, such as the URL of a database. savePath is
+// the value of $DRM_SAVE, which would otherwise be masked too.
 func (r *stderrRelay) awaitLastLine(ctx context.Context, savePath string) string {
 	select {
 	case <-r.done:

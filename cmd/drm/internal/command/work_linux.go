@@ -17,6 +17,7 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/text"
@@ -222,7 +223,7 @@ func openInput(in input) (*os.File, error) {
 	return file, nil
 }
 
-// classifyExit converts a command's wait status to the error of runCommand. lastLine is appended to the error.
+// classifyExit converts a command's wait status to the error of runCommand. lastLine goes with the error.
 func (w *Work) classifyExit(ctx context.Context, status syscall.WaitStatus, lastLine string) error {
 	if status == 0 || supervise.ExitCode(status) == 128+int(unix.SIGTERM) {
 		// At system shutdown, drm and the command get SIGTERM together. The work is then neither done nor failed, so
@@ -240,19 +241,11 @@ func (w *Work) classifyExit(ctx context.Context, status syscall.WaitStatus, last
 	if ctx.Err() != nil && status.Signal() == unix.SIGKILL {
 		return errors.New("the command did not exit in time after SIGTERM, and was killed")
 	}
-	err := appendLastLine(ExitError(status), lastLine)
+	err := callback.WithLastLine(ExitError(status), lastLine)
 	if status.ExitStatus() == exitPermanent && !w.RestartAlways {
 		return drm.Permanent(err)
 	}
 	return err
-}
-
-// appendLastLine adds the last line of a command's standard error to err, unless the line is empty.
-func appendLastLine(err error, lastLine string) error {
-	if lastLine == "" {
-		return err
-	}
-	return fmt.Errorf("%w: %s", err, lastLine)
 }
 
 // statusReporter reports a resource's state whenever its error changes. It is not safe for concurrent use.
@@ -264,7 +257,7 @@ type statusReporter struct {
 func (s *statusReporter) update(state string, err error) {
 	var text string
 	if err != nil {
-		text = err.Error()
+		text = err.Error() + callback.LastLine(err)
 	}
 	if text != s.reported {
 		s.reported = text

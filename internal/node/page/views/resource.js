@@ -222,7 +222,7 @@ const maxIndentedDepth = 16;
 const isShallow = (value, depth) =>
   typeof value !== 'object' || !value || (depth > 0 && Object.values(value).every(v => isShallow(v, depth - 1)));
 
-// renderSpec shows the spec, in which the API has replaced each secret with xxxxx.
+// renderSpec shows the spec, in which the API may have replaced secrets with xxxxx.
 function renderSpec(details) {
   if (!details.value) return renderSection('Spec', renderLoading(details));
   const {spec, spec_error} = details.value;
