@@ -86,6 +86,7 @@ func TestExpressionsWritePlaceholders(t *testing.T) {
 		{`{sink: {topic: '{kind}.{id}.{data.a ?? data.b}.${data.c}.' + data.x}, probe: {url: '/{id}'}}`, `"b"`},
 		{`{sink: {stream: data.x + '.{{id}}'}}`, `"{tag}"`},
 		{`{tls: {cert_file: '/certs/' + id, key_file: data.x}}`, `"/keys/a"`},
+		{`{url: 'https://example.com/' + escapeURL(data.x) + '?k=${secret:k}', topics: [escapeTopic(data.x)]}`, `"${secret:k}$"`},
 		{`data`, `0`},
 		{`data.x`, whole},
 		{` (data['x']?.y[0]) `, `{"y": [` + whole + `]}`},

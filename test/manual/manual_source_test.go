@@ -16,6 +16,13 @@ var sourceScenarios = scenarios{
 		s.expectSocket("/devices/7").send("hello")
 		s.expectEvents("source", "drm/websocket/7")
 	},
+	"Create a webhook for each customer": func(s *stage) {
+		s.put("source")
+		s.publish("accounts.other", "o-1", "paid", "{}")
+		s.expectRequest("GET /customers").respond(`{"data":[{"id":"jo+ann","team":"../a"}]}`)
+		s.publish("accounts.jo_x2Bann", "o-2", "paid", "{}")
+		s.expectText("the event", s.expectRequest("POST /in/..%2Fa").Header.Get("Webhook-Id"), "o-2")
+	},
 	"Build specs from an existing API": func(s *stage) {
 		s.put("source")
 		s.expectRequest("GET /markets").respond(`{"markets":[{"symbol":"ADA","active":false},{"symbol":"BTC","active":true}]}`)

@@ -1,6 +1,7 @@
 // Package expr compiles and runs the expressions of specs, which are untrusted input. It wraps expr-lang.org and adds a
 // step limit (cost.go), numbers that keep all their digits (number.go), the dates of feeds (date.go), functions for
-// signing (crypto.go), and error messages that include no values (errors.go). Kinds use it through Expression.
+// signing (crypto.go) and escaping (escape.go), and error messages that include no values (errors.go). Kinds use it
+// through Expression.
 package expr
 
 import (
@@ -63,6 +64,7 @@ func compileCode[E any](source string, result reflect.Kind, edit visitorFunc) (*
 	removeUnlistedBuiltins(config)
 	addHashFuncs(config)
 	addJWTFunc(config)
+	addEscapeFuncs(config)
 	config.Optimize = false // the optimizer does not understand the nodes that costRewriter inserts
 	if result != reflect.Interface {
 		config.Expect, config.ExpectAny = result, true
