@@ -47,24 +47,6 @@ func TestUnnamedEventsAreWarnedOf(t *testing.T) {
 	d.expectRun(spec, exitOK, remedy, "put", "http_poll/other")
 }
 
-// An id that a topic can't hold is accepted, with a warning that has the remedy.
-func TestAlteredIDsAreWarnedOf(t *testing.T) {
-	t.Parallel()
-	const (
-		spec    = `{"url": "wss://a.example/", "sink": {"type": "event", "topic": "a.{id}"}}`
-		source  = `{"url": "https://a.example/", "kind": "websocket"}`
-		warning = `{id} in sink.topic gives "a.jo_ann", which another id may give too`
-	)
-	d, dir := newTestCLI(t), writeTree(t, map[string]string{"websocket/jo+ann.json": spec})
-	d.expectRun("", exitOK, warning, "validate", dir)
-	d.expectRun("", exitOK, warning, "validate", dir+"/websocket/jo+ann.json")
-	d.expectRun("1", exitOK, warning, "validate", "--sample", "-", dir)
-	d.expectRun(`{"data": [{"id": "jo+ann", `+spec[1:]+`]}`, exitOK, warning,
-		"validate", "--sample", "-", writeTree(t, map[string]string{"source/s.json": source}))
-	d.expectRun("", exitOK, warning, "apply", "-f", dir)
-	d.expectRun(spec, exitOK, warning, "put", "websocket/jo@ann")
-}
-
 // Applying a directory adds, changes and prunes its resources, and leaves those of other writers alone.
 func TestApply(t *testing.T) {
 	t.Parallel()

@@ -12,7 +12,6 @@
 //	                                     keys.go      parsing and listing keys
 //	                                     store.go     the Store interface, and reads in batches
 //	                                     same.go      whether two specs are the same
-//	                                     sink_name.go whether a sink alters the id in its topic or subject
 //	                                     manager.go   what apply, Sync and a source do with a resource
 //	                                     change.go    their writes, in batches
 //	                                     origin.go    whether a resource was pruned and put back

@@ -153,9 +153,6 @@ func (c *Client) PutIf(ctx context.Context, key cluster.Key, spec []byte, precon
 	if c.cfg.Kind(key.Kind).Check == nil {
 		result.Warnings = []string{"this node doesn't run the kind " + key.Kind + ", so the spec was not checked for that kind"}
 	}
-	if err := CheckSinkName(key, spec); err != nil {
-		result.Warnings = append(result.Warnings, err.Error())
-	}
 	var err error
 	result.Rev, err = c.updateSpec(ctx, key, func(old cluster.Record) (*cluster.Op, error) {
 		if err := precondition(old.Rev); err != nil {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/build"
 	"github.com/drm-cluster/drm/internal/base/mask"
-	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/metrics"
@@ -52,7 +51,6 @@ func recordPlan(run *sample.Run, p *plan) {
 	for _, edit := range p.add {
 		spec, _, _ := mask.Spec(edit.Spec) // it has passed Check
 		run.Add(sample.Step{Type: "resource", Text: edit.Key.String(), Data: string(spec)})
-		run.Warn(control.CheckSinkName(edit.Key, edit.Spec))
 	}
 	slices.SortStableFunc(p.problems, func(a, b problem) int { return strings.Compare(a.key.ID, b.key.ID) })
 	for _, problem := range p.problems {

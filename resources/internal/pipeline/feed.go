@@ -136,7 +136,6 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	f.buffer.Open(k.Sinks, config.Sink, config.Buffer, c, (*owner)(f))
 	f.buffer.Sink.UseTokens(f.Tokens)
 	f.Tokens.AssignLoginsToSink()
-	f.warnOfSinkName(c.Spec)
 	return f
 }
 

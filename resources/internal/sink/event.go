@@ -7,7 +7,6 @@ import (
 	"encoding/base32"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,8 +19,8 @@ import (
 	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/fence"
-	"github.com/drm-cluster/drm/resources/internal/placeholder"
 )
 
 // eventSpec is the spec of a sink of type "event".
@@ -98,27 +97,7 @@ func (t *eventTarget) send(ctx context.Context, batch []Message) error {
 	return t.set.publishEvents(eventlog.WithAdmission(ctx, t.set.checkTopicFull != nil), all, batch)
 }
 
-// topicOf expands the placeholders in a topic name. Characters that are valid in resource IDs but not in topics become
-// underscores.
-func topicOf(name string, m Message) string {
-	if name == "" { // the text beside an expression
-		return ""
-	}
-	return eventlog.TopicOf(expandName(name, m))
-}
-
-var (
-	topicSyntax = &nameSyntax{expandText: topicOf, escapeValue: escapeTopicValue, shortenAll: true}
-	// unsafeInTopic matches a character that topics can't have, and text that looks like an escape.
-	unsafeInTopic = regexp.MustCompile(`[^\w.-]|_x[0-9A-F]{2}`)
-)
-
-// escapeTopicValue writes bytes in hexadecimal after _x, because a topic can't have a %: a/b becomes a_x2Fb.
-func escapeTopicValue(value string) string {
-	return unsafeInTopic.ReplaceAllStringFunc(value, func(found string) string {
-		return strings.ReplaceAll(placeholder.PercentEncode(found, found[:1]), "%", "_x")
-	})
-}
+var topicSyntax = &nameSyntax{escape: expr.EscapeTopic, shortenAll: true}
 
 // publishEvents publishes all, where all[i] was made from batch[i]. It returns a *refusalError for events that can
 // never be published: invalid ones, oversized ones, and those whose ID belongs to a different event.

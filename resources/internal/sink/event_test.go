@@ -153,7 +153,7 @@ func TestTopicOfAnyResource(t *testing.T) {
 	if err := deliver(t.Context(), s, messages); err != nil {
 		t.Fatal(err)
 	}
-	if found := log.all("feed._BTC_USD_x_y_z", 1); found[0].Source != messages[0].Source {
+	if found := log.all("feed._x7EBTC_x3AUSD_x40x_x2By_x3Dz", 1); found[0].Source != messages[0].Source {
 		t.Errorf("found %+v", found[0])
 	}
 }

@@ -41,7 +41,7 @@ func defaultFile() *fileSpec {
 }
 
 func (f *fileSpec) check() error {
-	example := expandName(f.Path, Message{Source: "drm/kind/id"})
+	example := exampleResource.Replace(f.Path)
 	return errors.Join(
 		specs.WrongIf(f.Path == "", "path", "is missing; set a path relative to --sink-dir"),
 		specs.WrongIf(f.Path != "" && (!filepath.IsLocal(example) || filepath.Clean(example) != example || example == "."), "path",
@@ -49,6 +49,16 @@ func (f *fileSpec) check() error {
 		specs.WrongIf(f.Rotate.Every > 0 && f.Rotate.Every < cluster.Duration(time.Second), "rotate.every", "is below 1s"),
 		specs.WrongIf(strings.ContainsAny(example, "{}"), "path", "has braces; the only placeholders are {kind} and {id}"),
 	)
+}
+
+// pathSyntax escapes nothing: an id has no slash, and is neither "." nor "..".
+var pathSyntax = &nameSyntax{escape: func(text string, _ bool) string { return text }}
+
+// expandPath returns the path for m's resource. check has refused expressions, which alone can fail.
+func (f *fileSpec) expandPath(m Message) string {
+	name, _ := parseName(f.Path, pathSyntax)
+	path, _ := name.expand(m)
+	return path
 }
 
 func (f *fileSpec) open(set *Set) target { return &fileTarget{set: set, spec: f} }
@@ -74,7 +84,7 @@ func (t *fileTarget) send(ctx context.Context, batch []Message) error {
 		return err
 	}
 	if t.path == "" { // all messages of a sink belong to one resource, so the path never changes
-		t.path = expandName(t.spec.Path, batch[0])
+		t.path = t.spec.expandPath(batch[0])
 		t.file.Store(t.set.files.Open(t.path, func() *sharedFile { return newSharedFile(t.set.dir, t.path, t.spec) }))
 	}
 	if err := t.file.Load().Value.write(ctx, lines); err != nil {

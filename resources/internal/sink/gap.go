@@ -54,7 +54,8 @@ func (g *gap) toReport() Gap {
 func (s Sink) fillGapMessage(m *Message, g Gap, seq uint64) {
 	g.Reason = s.secrets.Hide(g.Reason)
 	m.ID = fmt.Sprintf("gap-%d-%d", m.Epoch, seq)
-	m.Type = expandName("drm.{kind}.gap", *m)
+	kind, _ := splitSource(*m)
+	m.Type = "drm." + kind + ".gap"
 	m.Time = g.To
 	m.Seq = seq
 	m.Data, _ = scan.EncodeJSON(g) // cannot fail for two times and a string

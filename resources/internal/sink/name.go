@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -28,18 +29,22 @@ var (
 	dataUse = regexp.MustCompile(`^\$.*\bdata\b|[{(\[\s+,!?]-?data(\??\.|\[)`)
 )
 
-// nameTemplate is a subject, stream, channel or topic. Beside {kind} and {id}, it may have expressions over the data
-// that the sink gets, written {data.s} or ${data.s}.
+// nameTemplate is a subject, stream, channel, topic or path. Beside {kind} and {id}, it may have expressions over the
+// data that the sink gets, written {data.s} or ${data.s}.
 type nameTemplate struct {
 	syntax  *nameSyntax
-	parts   []namePart // empty if all messages of a resource have the same name
-	tail    string     // the text after the last part
-	members []string   // of data, for expr.ParseMembers
+	parts   []namePart
+	tail    string   // the text after the last part
+	members []string // of data, for expr.ParseMembers
+
+	hasValues  bool // a part is an expression
+	enclosesID bool // {id} stands between two expressions, whose values could shift it unless each is one token
 }
 
-// namePart is an expression and the text before it.
+// namePart is a placeholder and the text before it.
 type namePart struct {
 	before string
+	own    string // "{kind}" or "{id}"; empty for an expression
 	value  expr.Expression[nameEnv, any]
 }
 
@@ -50,21 +55,26 @@ type nameEnv struct {
 
 // nameSyntax describes the names of one sink type.
 type nameSyntax struct {
-	expandText  func(text string, m Message) string // replaces {kind} and {id}
-	escapeValue func(string) string                 // different values have different results
-	shortenAll  bool                                // maxValueLen also applies to the whole name
+	// escape returns different results for different texts. With asToken, it also escapes the separators of a name.
+	escape     func(text string, asToken bool) string
+	shortenAll bool // maxValueLen also applies to the whole name
 }
 
 // namedTarget is a target that sends each message to a name.
 type namedTarget interface{ findName() *nameTemplate }
 
-// parseName compiles the expressions in text. An invalid one stays in the result as text, which is how releases without
-// such expressions read a Redis key. The error continues a sentence that begins with the field.
+// parseName compiles the placeholders in text. An invalid one stays in the result as text, which is how releases without
+// expressions read a Redis key. The error continues a sentence that begins with the field.
 func parseName(text string, syntax *nameSyntax) (n nameTemplate, err error) {
 	var sources []string
-	end := 0
+	end, idFollowsValue := 0, false
 	for _, at := range innerBraces.FindAllStringSubmatchIndex(text, -1) {
 		placeholder, source := text[at[0]:at[1]], text[at[2]:at[3]]
+		if source == "kind" || source == "id" { // a $ before them is text
+			n.parts, end = append(n.parts, namePart{before: text[end : at[2]-1], own: "{" + source + "}"}), at[1]
+			idFollowsValue = idFollowsValue || n.hasValues && source == "id"
+			continue
+		}
 		if !dataUse.MatchString(placeholder) {
 			continue
 		}
@@ -74,45 +84,60 @@ func parseName(text string, syntax *nameSyntax) (n nameTemplate, err error) {
 			continue
 		}
 		n.parts, sources, end = append(n.parts, part), append(sources, source), at[1]
+		n.hasValues, n.enclosesID = true, idFollowsValue
 	}
 	n.syntax, n.tail, n.members = syntax, text[end:], expr.ListNeededMembers("data", sources...)
 	return n, err
 }
 
 // varies reports whether the name depends on the data of a message.
-func (n *nameTemplate) varies() bool { return len(n.parts) > 0 }
+func (n *nameTemplate) varies() bool { return n.hasValues }
 
 // omitExpressions returns the template's text with an x for each expression, for validation.
 func (n *nameTemplate) omitExpressions() string {
 	var text strings.Builder
 	for _, p := range n.parts {
-		text.WriteString(p.before + "x")
+		text.WriteString(p.before + cmp.Or(p.own, "x"))
 	}
 	return text.String() + n.tail
 }
 
+// exampleResource fills in {kind} and {id} for validation.
+var exampleResource = strings.NewReplacer("{kind}", "kind", "{id}", "id")
+
 // expand returns the name for m, or an error if m lacks a value.
 func (n *nameTemplate) expand(m Message) (string, error) {
-	if !n.varies() {
-		return n.syntax.expandText(n.tail, m), nil
-	}
 	var name strings.Builder
-	env := nameEnv{expr.ParseData(m.Data, n.members...)}
-	for _, p := range n.parts {
-		value, err := gapValue, error(nil)
-		if !isGap(m) {
-			value, err = p.evaluate(env)
-		}
-		if err != nil {
-			return "", fmt.Errorf("fill in the sink's {%s} for message %s: %w; exclude such messages with filter, "+
-				"or add a default, as in {data?.name ?? 'other'}", p.value, m.ID, err)
-		}
-		name.WriteString(n.syntax.expandText(p.before, m))
-		name.WriteString(shortenName(n.syntax.escapeValue(value)))
+	var env nameEnv
+	if n.varies() {
+		env.Data = expr.ParseData(m.Data, n.members...)
 	}
-	name.WriteString(n.syntax.expandText(n.tail, m))
-	if n.syntax.shortenAll {
-		return shortenName(name.String()), nil
+	kind, id := splitSource(m)
+	for _, p := range n.parts {
+		name.WriteString(p.before)
+		switch {
+		case p.own == "{kind}":
+			name.WriteString(n.syntax.escape(kind, true))
+		case p.own == "{id}":
+			name.WriteString(n.syntax.escape(id, true))
+		case isGap(m):
+			name.WriteString(gapValue)
+		default:
+			value, err := p.evaluate(env)
+			if err != nil {
+				return "", fmt.Errorf("fill in the sink's {%s} for message %s: %w; exclude such messages with filter, "+
+					"or add a default, as in {data?.name ?? 'other'}", p.value, m.ID, err)
+			}
+			name.WriteString(shortenName(n.syntax.escape(value, n.enclosesID), "-"))
+		}
+	}
+	name.WriteString(n.tail)
+	switch {
+	case n.syntax.shortenAll && n.varies():
+		return shortenName(name.String(), "-"), nil
+	case n.syntax.shortenAll && name.Len() > maxValueLen:
+		// An id may fill all 128 bytes, but can't imitate this result: no escaped text has _x2D.
+		return shortenName(name.String(), "_x2D"), nil
 	}
 	return name.String(), nil
 }
@@ -123,7 +148,9 @@ func (n *nameTemplate) expandAll(batch []Message) ([]string, error) {
 	var reason error
 	for i, m := range batch {
 		var err error
-		if names[i], err = n.expand(m); err != nil {
+		if i > 0 && !n.varies() && m.Source == batch[i-1].Source {
+			names[i] = names[i-1]
+		} else if names[i], err = n.expand(m); err != nil {
 			reason = err
 		}
 	}
@@ -165,23 +192,20 @@ func (p namePart) evaluate(env nameEnv) (string, error) {
 	return string(raw), nil
 }
 
-// shortenName limits ASCII text to maxValueLen bytes. A hash replaces the end, so that long texts stay distinct.
-func shortenName(text string) string {
+// shortenName limits ASCII text to maxValueLen bytes. mark and a hash replace the end, so that long texts stay distinct.
+func shortenName(text, mark string) string {
 	if len(text) < maxValueLen {
 		return text
 	}
 	sum := sha256.Sum256([]byte(text))
-	suffix := fmt.Sprintf("-%x", sum[:8])
+	suffix := fmt.Sprintf("%s%x", mark, sum[:8])
 	return text[:maxValueLen-len(suffix)] + suffix
 }
 
-// expandName replaces the placeholders in a name such as feed.{kind}.{id} with the kind and ID of m's resource.
-func expandName(name string, m Message) string {
-	if !strings.Contains(name, "{") {
-		return name
-	}
-	kind, id, _ := strings.Cut(strings.TrimPrefix(m.Source, "drm/"), "/")
-	return strings.ReplaceAll(strings.ReplaceAll(name, "{kind}", kind), "{id}", id)
+// splitSource returns the kind and the id of m's resource.
+func splitSource(m Message) (kind, id string) {
+	kind, id, _ = strings.Cut(strings.TrimPrefix(m.Source, "drm/"), "/")
+	return kind, id
 }
 
 const knownPlaceholders = "the placeholders are {kind}, {id} and members of the message, such as {data.symbol}"
@@ -199,7 +223,7 @@ func checkName(field, text string, checkExample func(string) error) error {
 		return specs.Wrong(field, err.Error())
 	}
 	fixed := n.omitExpressions()
-	example := expandName(fixed, Message{Source: "drm/kind/id"})
+	example := exampleResource.Replace(fixed)
 	if strings.ContainsAny(example, "{}") {
 		return specs.Wrong(field, "has unknown braces; "+knownPlaceholders)
 	}

@@ -57,6 +57,68 @@ func TestNameFromMessage(t *testing.T) {
 	}
 }
 
+// nameFor returns the name that text gives a message of the resource id, with the given data.
+func nameFor(t *testing.T, syntax *nameSyntax, text, id, data string) string {
+	t.Helper()
+	name, err := parseName(text, syntax)
+	got, expandErr := name.expand(Message{Source: "drm/websocket/" + id, Data: []byte(data)})
+	if err := errors.Join(err, expandErr); err != nil {
+		t.Fatal(err)
+	}
+	return got
+}
+
+func TestIDIsOneToken(t *testing.T) {
+	const data = `{"a": "x.y:z"}`
+	fits, long := strings.Repeat("j", 126), strings.Repeat("j", 256)
+	for _, test := range []struct {
+		syntax         *nameSyntax
+		text, id, want string
+	}{
+		{topicSyntax, "t.{id}", "Jo_ann-1", "t.Jo_ann-1"},
+		{topicSyntax, "t.{id}", "jo+ann@example.com", "t.jo_x2Bann_x40example_x2Ecom"},
+		{topicSyntax, "t.{id}", "jo_x2Bann", "t.jo_x5Fx2Bann"},
+		{topicSyntax, "t.{id}", fits, "t." + fits},
+		{topicSyntax, "t.{id}.{data.a}", "shop.eu", "t.shop_x2Eeu.x.y_x3Az"},
+		{topicSyntax, "{data.a}.{id}", "shop", "x.y_x3Az.shop"},
+		{topicSyntax, "{data.a}.{id}.{data.a}", "shop", "x_x2Ey_x3Az.shop.x_x2Ey_x3Az"},
+		{subjectSyntax, "{kind}.{id}", "jo_ann+1@a.b", "websocket.jo_ann+1@a%2Eb"},
+		{subjectSyntax, "t.{id}", long, "t." + long},
+		{keySyntax, "t:{id}:{data.a}", "a.b:c_d", "t:a%2Eb%3Ac_d:x.y:z"},
+		{keySyntax, "t.${id}", long, "t.$" + long},
+		{pathSyntax, "{kind}/{id}.jsonl", "a.b:c", "websocket/a.b:c.jsonl"},
+	} {
+		if got := nameFor(t, test.syntax, test.text, test.id, data); got != test.want {
+			t.Errorf("%s of %s becomes %s, want %s", test.text, test.id, got, test.want)
+		}
+	}
+}
+
+// No choice of ids and values gives two resources one name, also if one imitates the other's escapes or hash.
+func TestDifferentIDsGetDifferentNames(t *testing.T) {
+	long := strings.Repeat("j", 200)
+	ids := []string{"a", "b", "a.b", "a:b", "a_b", "a+b", "a_x2Eb", "a_x5Fx2Eb", "b.a", long + "a", long + "b", nameFor(t, topicSyntax, "t.{id}", long+"a", "")[2:]}
+	values := []string{"a", "b", "a.b", "b.a", "a:b", "b:a"}
+	for syntax, texts := range map[*nameSyntax]string{
+		topicSyntax:   "t.{id} t.{id}.{data[0]} {data[0]}.{id} {data[0]}.{id}.{data[1]}",
+		subjectSyntax: "t.{id} t.{id}.{data[0]} {data[0]}.{id}.{data[1]}",
+		keySyntax:     "t.{id}.{data[0]} t:{id}:{data[0]} {data[0]}:{id}:{data[1]}",
+	} {
+		for text := range strings.FieldsSeq(texts) {
+			owners := map[string]string{}
+			for _, id := range ids {
+				for i := range len(values) * len(values) {
+					name := nameFor(t, syntax, text, id, fmt.Sprintf("[%q, %q]", values[i/len(values)], values[i%len(values)]))
+					if owner, taken := owners[name]; taken && owner != id || syntax == topicSyntax && events.CheckTopic(name) != nil {
+						t.Fatalf("%s gives %s for %s, and for %q; want a valid name of its own", text, name, id, owner)
+					}
+					owners[name] = id
+				}
+			}
+		}
+	}
+}
+
 // Any value gives a valid name of bounded length, and different values give different names.
 func FuzzNames(f *testing.F) {
 	f.Add("a/b", "a_x2Fb")

@@ -57,7 +57,7 @@ func (n *natsSpec) compileName() nameTemplate {
 }
 
 // subjectSyntax makes each value one token, which is no wildcard and does not name a server API such as $JS.
-var subjectSyntax = &nameSyntax{expandText: subjectOf, escapeValue: func(v string) string { return placeholder.PercentEncode(v, "% .*>$") }}
+var subjectSyntax = &nameSyntax{escape: func(v string, _ bool) string { return placeholder.PercentEncode(v, "% .*>$") }}
 
 // natsTarget publishes messages to a NATS subject.
 type natsTarget struct {
@@ -239,18 +239,6 @@ func (t *natsTarget) newMsg(m Message, subject string) (*nats.Msg, error) {
 		n.Header.Set(gapHeader, "true")
 	}
 	return n, nil
-}
-
-// subjectOf expands the placeholders in a subject. Characters of the resource's name that NATS treats as separators or
-// wildcards become underscores.
-func subjectOf(name string, m Message) string {
-	m.Source = strings.Map(func(r rune) rune {
-		if strings.ContainsRune(". \t\r\n*>", r) {
-			return '_'
-		}
-		return r
-	}, m.Source)
-	return expandName(name, m)
 }
 
 // errCodeTooLarge is JetStream's error code for a message that exceeds the stream's size limit.

@@ -65,8 +65,14 @@ func checkTaggedName(field, name string) error {
 	return nil
 }
 
-// keySyntax keeps a value from beginning or ending a hash tag.
-var keySyntax = &nameSyntax{expandText: expandName, escapeValue: func(v string) string { return placeholder.PercentEncode(v, "% {}") }}
+// keySyntax keeps a value from beginning or ending a hash tag. Redis has no separators of its own; dots and colons are
+// the usual ones.
+var keySyntax = &nameSyntax{escape: func(text string, asToken bool) string {
+	if asToken {
+		return placeholder.PercentEncode(text, "% {}.:")
+	}
+	return placeholder.PercentEncode(text, "% {}")
+}}
 
 func (r *redisSpec) compileName() nameTemplate {
 	name, _ := parseName(cmp.Or(r.Stream, r.Channel), keySyntax) // check has reported the error

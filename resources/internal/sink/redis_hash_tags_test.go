@@ -10,7 +10,8 @@ import (
 func TestRedisHashTags(t *testing.T) {
 	message := Message{Source: "drm/redis/a"}
 	for name, want := range map[string]string{"{user1}.feed": "{user1}.feed", "{{id}}.feed": "{a}.feed", "{x}.{kind}.{id}": "{x}.redis.a"} {
-		if got := expandName(name, message); got != want || checkTaggedName("stream", name) != nil {
+		parsed, _ := parseName(name, keySyntax)
+		if got, _ := parsed.expand(message); got != want || checkTaggedName("stream", name) != nil {
 			t.Errorf("%s becomes %s (%v), want %s", name, got, checkTaggedName("stream", name), want)
 		}
 	}

@@ -56,7 +56,7 @@ func (s *sampleSpec) recordMessage(m Message) error {
 	body, err := s.shared().appendLines(nil, []Message{m})
 	switch spec := s.targetSpec.(type) {
 	case *fileSpec:
-		to += " " + expandName(spec.Path, m)
+		to += " " + spec.expandPath(m)
 	case *receiveSpec:
 		body = m.Data
 	case *eventSpec:

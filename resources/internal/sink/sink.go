@@ -216,7 +216,8 @@ func countData(messages []Message) (n int) {
 
 // countAbandoned counts n messages of m's resource as dropped.
 func (s Sink) countAbandoned(m Message, n int) {
-	s.set.meter.Drop(expandName("{kind}", m), metrics.DropRefused, n)
+	kind, _ := splitSource(m)
+	s.set.meter.Drop(kind, metrics.DropRefused, n)
 }
 
 // callsProgram reports whether the target is a callback of the program.

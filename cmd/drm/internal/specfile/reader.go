@@ -131,9 +131,6 @@ func Check(kind, source string, content []byte) (spec []byte, errs []error) {
 
 // ListWarnings returns the likely mistakes in a valid spec, each with its remedy.
 func ListWarnings(key cluster.Key, spec []byte) (warnings []string) {
-	if err := control.CheckSinkName(key, spec); err != nil {
-		warnings = append(warnings, err.Error())
-	}
 	if key.Kind != httppoll.Kind {
 		return warnings
 	}
