@@ -230,13 +230,13 @@ var recipes = []struct {
 			s.expectText("the query", r.URL.RawQuery, fmt.Sprintf("a=…Z&b=%d&c=%.10s&d=%.10s", at.UnixMilli(), at, at.AddDate(0, 0, -1)))
 		},
 	},
-	{"http_poll", formSpec + `body: "«${'after=' + cursor}»"}`, exchanges("POST / after=1+2")},
+	{"http_poll", formSpec + `body: "${'after=' + cursor}&«${'after=' + escapeURL(cursor)}»"}`, exchanges("POST / after=1+2&after=1%2B2")},
 	{
 		"http_poll", formSpec + `secrets: {p: «p%2540ss»}, body: "a=«${replace(cursor, '+', '%2B')}»&p=${secret:p}"}`,
 		exchanges("POST / a=1%2B2&p=p%2540ss"),
 	},
 	{
-		"http_poll", postSpec + `secrets: {p: "«&amp;amp;»"}, body: "<q>«${'<after>' + cursor + '</after>'}»${secret:p}</q>"}`,
+		"http_poll", postSpec + `secrets: {p: "«&amp;amp;»"}, body: "<q>«${cursor == '' ? '' : '<after>'}${cursor}${cursor == '' ? '' : '</after>'}»${secret:p}</q>"}`,
 		exchanges("POST / <q><after>1+2</after>&amp;amp;</q>"),
 	},
 
@@ -267,6 +267,14 @@ var recipes = []struct {
 		c.send(`{"op":1}`)
 		c.expectMessage("none")
 	}},
+	{
+		"websocket", socketSpec + `reply: [{when: "true", send: '«42["ack",{"text":"${data.b}"}]» «42["ack",${toJSON(data.b)}]» «${int(data.n)}» «"${toJSON({text: data.b})}"»'}]}`,
+		func(s *stage) {
+			c := s.expectSocket("/")
+			c.send(`{"b":"a\"","n":"7"}`)
+			c.expectMessage(`42["ack",{"text":"a\""}] 42["ack","a\""] 7 "{…\"a\\\"\"…}"`)
+		},
+	},
 	{"websocket", socketSpec + `«"transform": "data"»}`, func(s *stage) {
 		s.must(s.expectSocket("/").conn.WriteMessage(websocket.BinaryMessage, []byte(`{"n":1}`)))
 		event, _ := s.nextEvent()

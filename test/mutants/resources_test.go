@@ -32,7 +32,7 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "An event's values cannot escape their position in the url.", broken: "a value may be ..",
-		edits: []edit{{"resources/internal/placeholder/template.go", " && value != \"..\"", ""}},
+		edits: []edit{{"resources/internal/placeholder/template.go", " || value == \"..\"", ""}},
 		in:    "resources/webhook", test: "TestEventThatDoesNotFitTheRequest", output: `want 4`,
 	},
 	{

@@ -60,13 +60,27 @@ func ListLiteralTexts(source string) (texts []string) {
 	return texts
 }
 
-// IsSelection reports whether an expression only selects a variable or a part of it, as data?.specs[id] does.
-func IsSelection(source string) bool {
+// parseRoot returns the outermost node of an expression as it is written, or nil if source is malformed.
+func parseRoot(source string) ast.Node {
 	tree, err := parser.Parse(source)
 	if err != nil {
-		return false
+		return nil
 	}
-	for node := tree.Node; ; {
+	return tree.Node
+}
+
+// isLiteralChoice reports whether each result of node is a literal text.
+func isLiteralChoice(node ast.Node) bool {
+	if n, ok := node.(*ast.ConditionalNode); ok {
+		return isLiteralChoice(n.Exp1) && isLiteralChoice(n.Exp2)
+	}
+	_, isText := node.(*ast.StringNode)
+	return isText
+}
+
+// IsSelection reports whether an expression only selects a variable or a part of it, as data?.specs[id] does.
+func IsSelection(source string) bool {
+	for node := parseRoot(source); ; {
 		switch n := node.(type) {
 		case *ast.ChainNode:
 			node = n.Node

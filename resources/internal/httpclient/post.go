@@ -156,7 +156,7 @@ func (c *Clients) Open(t *Target, n egress.Network, connectTimeout time.Duration
 // Message is a message to deliver.
 type Message struct {
 	ID     string // sent as webhook-id, and signed
-	URL    string // replaces the target's URL, whose host and port it must have
+	URL    string // filled in already; replaces the target's URL, whose host and port it must have
 	Header http.Header
 	Body   []byte // not read after Post has returned
 	Placed bool   // the caller has reserved one of its Places for the message
@@ -218,7 +218,10 @@ func (p *Poster) deliver(ctx context.Context, limiter *connLimiter, m Message, h
 		}
 	}
 	r := request{method: cmp.Or(t.Method, http.MethodPost), header: header, body: m.Body, mode: cmp.Or(t.Connection, Reuse), isMessage: true}
-	r.url, err = t.Secrets.FillURL(cmp.Or(m.URL, t.URL))
+	r.url = m.URL
+	if r.url == "" {
+		r.url, err = t.Address()
+	}
 	if err == nil {
 		err = t.Signing.sign(header, m.ID, time.Now(), m.Body)
 	}
@@ -278,13 +281,10 @@ func (p *Poster) bindSlot(ctx context.Context, limiter *connLimiter) context.Con
 // askTimeout is the timeout by which a server's window judges a request of Ask.
 const askTimeout = 15 * time.Second
 
-// Ask makes one request without a body to another URL of the same spec, with the target's headers and credentials.
+// Ask makes one request without a body to another URL of the same spec, with the target's headers and credentials. The
+// caller has filled in that URL.
 func (p *Poster) Ask(ctx context.Context, method, to string, h http.Header) (*Answer, error) {
 	header, token, err := p.buildHeader(ctx, h)
-	if err != nil {
-		return nil, p.newError(to, err, false)
-	}
-	filled, err := p.target.Secrets.FillURL(to)
 	if err != nil {
 		return nil, p.newError(to, err, false)
 	}
@@ -293,7 +293,7 @@ func (p *Poster) Ask(ctx context.Context, method, to string, h http.Header) (*An
 		return nil, p.newError(to, err, false)
 	}
 	turn.Begin(ctx)
-	a, err := p.doAuthorized(ctx, &request{method: method, url: filled, header: header, turn: turn})
+	a, err := p.doAuthorized(ctx, &request{method: method, url: to, header: header, turn: turn})
 	turn.End(false) // unless the server has responded
 	if err == nil {
 		token.ReportStatus(ctx, a.Status)

@@ -118,3 +118,22 @@ func TestAnswerIsBounded(t *testing.T) {
 		t.Errorf("%d bytes, %v", len(a.Body), err)
 	}
 }
+
+// A URL that the caller has filled in may contain a message's values, so it is not searched for secrets.
+func TestFilledURLIsSentAsItIs(t *testing.T) {
+	s := serve(t, respondOK)
+	p, to := open(t, s.URL+"/?k=$${secret:k}", `, "secrets": {"k": "sesame"}`, egress.Network{}), s.URL+"/?k=${secret:k}"
+	_, ownErr := p.postHello(t.Context())
+	_, postErr := p.Post(t.Context(), Message{ID: "m1", URL: to, Header: http.Header{}})
+	_, askErr := p.Ask(t.Context(), http.MethodGet, to, http.Header{})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := errors.Join(ownErr, postErr, askErr); err != nil || len(s.requests) != 3 {
+		t.Fatalf("got %d requests, %v; want 3", len(s.requests), err)
+	}
+	for i, r := range s.requests {
+		if got := r.URL.Query().Get("k"); got != "${secret:k}" {
+			t.Errorf("request %d has k=%s, want ${secret:k}", i, got)
+		}
+	}
+}

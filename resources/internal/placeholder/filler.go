@@ -2,6 +2,7 @@ package placeholder
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -24,13 +25,16 @@ func (f Filler[E]) FillText(t Template[E]) (string, error) {
 	if isXML(t) {
 		return f.fill(t, Template[E].FillXML)
 	}
-	return f.fill(t, Template[E].Fill)
+	return f.fill(t, Template[E].FillMessage)
 }
 
-// isXML reports whether the text of t begins with a tag, and closes an element.
+// xmlStart matches the outline of a template that begins with a tag. <14> begins a line of syslog.
+var xmlStart = regexp.MustCompile(`^\s*<[\pL_?!/*]`)
+
+// isXML reports whether the text of t begins with a tag, which may stay open, as that of an XMPP stream does.
 func isXML[E any](t Template[E]) bool {
 	outline, _ := t.Outline()
-	return strings.HasPrefix(strings.TrimSpace(outline), "<") && (strings.Contains(outline, "</") || strings.Contains(outline, "/>"))
+	return xmlStart.MatchString(outline)
 }
 
 // FillParam returns the unescaped value of a query parameter. The caller omits an empty one.
@@ -52,13 +56,6 @@ func (f Filler[E]) FillBody(t Template[E], contentType string) (string, error) {
 
 // renderFunc is a method of Template that escapes values for one place.
 type renderFunc[E any] func(Template[E], E, map[string]specs.Secret) (string, error)
-
-// ignoreSecrets returns the renderFunc for a method that leaves ${secret:name} in place.
-func ignoreSecrets[E any](render func(Template[E], E) (string, error)) renderFunc[E] {
-	return func(t Template[E], values E, _ map[string]specs.Secret) (string, error) {
-		return render(t, values)
-	}
-}
 
 // fill completes the Common of the values, calls render, and hides what t computes from secrets and tokens.
 func (f Filler[E]) fill(t Template[E], render renderFunc[E]) (text string, err error) {

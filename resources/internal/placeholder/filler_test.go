@@ -60,7 +60,7 @@ func TestWhatTheSpecEscapesIsNotEscapedTwice(t *testing.T) {
 		"${'a=' + cursor}":                     "a=<i/>%3D",
 		"a=${replace(cursor, '/', '%2F')}":     "a=<i%2F>%3D",
 		"<a>${secret:plain} ${secret:xml}</a>": "<a>a&amp;b a&amp;b</a>",
-		"<a>${'<b>' + cursor + '</b>'}</a>":    "<a><b><i/>%3D</b></a>",
+		"<a>${cursor == '' ? '' : '<b/>'}</a>": "<a><b/></a>",
 		"<14>${cursor}":                        "<14><i/>%3D",
 	} {
 		if got := fillBody(t, source, Filler[pollEnv]{Values: pollEnv{Cursor: "<i/>%3D"}}); got != want {

@@ -151,11 +151,11 @@ func (f Filler[E]) FillEntry(h Header[E]) (string, error) {
 // fillHeader returns the value of one header. With StrictHeaders, the results of expressions are percent-encoded.
 func (f Filler[E]) fillHeader(t Template[E]) (string, error) {
 	var value strings.Builder
+	render := Template[E].FillValue
+	if f.StrictHeaders {
+		render = Template[E].FillHeader
+	}
 	for part := range slices.Chunk(t, 1) {
-		render := Template[E].FillValue
-		if _, fixed := part.Outline(); f.StrictHeaders && fixed == "" { // part is an expression
-			render = ignoreSecrets(Template[E].FillHeader)
-		}
 		text, err := f.fill(part, render)
 		if err != nil {
 			return "", err

@@ -3,6 +3,7 @@ package placeholder
 import (
 	"errors"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/specs/secrets"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
 )
 
 type testEnv struct {
@@ -66,6 +68,8 @@ func TestValuesAreEscapedForTheirPlace(t *testing.T) {
 		{"header", "${value}", "a\r\nHost: b", "a%0D%0AHost: b"},
 		{"header", "${value}", "${secret:key}", "${secret:key}"},
 		{"header", "${value}", nil, "omitted"},
+		{"header", "$${secret:key} ${value}{secret:key}", "$", "${secret:key} ${secret:key}"},
+		{"header", `a="${value}"`, `", b="`, `a="\", b=\""`},
 		{"header", "t=${time} ${secret:key} ${secret.key}\n", nil, "t=" + at + " se&same se&same"},
 		{"header", "${request.method} ${request.path} ${request.query} ${request.target} ${request.body}", nil, "POST /p%20q x=1 /p%20q?x=1 {}"},
 		{"header", "${len({a: 1})}", nil, "1"},
@@ -78,12 +82,34 @@ func TestValuesAreEscapedForTheirPlace(t *testing.T) {
 		{FormType, "a=1${'&b=' + value}", "2", "a=1&b=2"},
 		{FormType, `{"a": "=${value}", "t": "${time}"}`, `"&`, `{"a":"=\"&","t":"` + at + `"}`},
 		{"application/json", ` {"n": ${1}, "\"": "${value}", "t": "${time}"}`, `a"b`, ` {"n": 1, "\"": "a\"b", "t": "` + at + `"}`},
-		{"application/json", `["${join(value, '","')}", ${1}]`, []any{"a", "b"}, `["a","b", 1]`},
-		{"text/plain", `say "${value}"`, `a"b`, `say "a"b"`},
+		{"application/json", `["${join(value, '","')}", ${1}]`, []any{"a", "b"}, `["a\",\"b", 1]`},
+		{"text/plain", `say "${value}"`, `a"b`, `say "a\"b"`},
 		{"application/json", `{"t": ${time}, "v": ${value}}`, nil, `{"t": "` + at + `", "v": null}`},
 	} {
 		if got, err := fillIn(c.place, c.source, c.value, nil); err != nil || got != c.want {
 			t.Errorf("%s %s: got %s, %v; want %s", c.place, c.source, got, err, c.want)
+		}
+	}
+}
+
+// A URL is filled in once, so neither $${ nor a value can become a reference to a secret.
+func TestTextInAURLStaysText(t *testing.T) {
+	for _, c := range []struct{ source, value, want string }{
+		{"/?a=$${secret:key}", "", "/?a=%24%7Bsecret:key}"},
+		{"/$${secret:other}/${secret:key}", "", "/%24%7Bsecret:other%7D/se&same"},
+		{"/$${secret:key}/${value}?k=${secret:key}", "../x", "/%24%7Bsecret:key%7D/..%2Fx?k=se%26same"},
+		{"/${value}{secret:key}", "$", "/$%7Bsecret:key%7D"},
+		{"/é/${value}", "../x", "/%C3%A9/..%2Fx"},
+		{"/é/..%2Fx", "", "/%C3%A9/..%2Fx"},
+		{`/?q="${value}"`, `"`, `/?q="%5C%22"`},
+	} {
+		source := "https://a.example" + c.source
+		outline, _, _ := ParseURL[testEnv]("url", source, nil)
+		plain, invalid := Secrets{"key": {}}.CheckURL("url", outline)
+		filled, err := fillIn("url", source, c.value, nil)
+		sent, parseErr := url.Parse(filled)
+		if err := errors.Join(invalid, httpx.CheckURL("url", plain, "https"), err, parseErr); err != nil || sent.RequestURI() != c.want {
+			t.Errorf("%s: got %s, %v; want %s", c.source, sent, err, c.want)
 		}
 	}
 }
@@ -96,6 +122,7 @@ func TestWrongPlaceholdersAreRefused(t *testing.T) {
 		{"url", "https://a.example${value}/", "can't choose the host", false},
 		{"url", "https://a.example/${value}/", `cannot be empty, "." or ".."`, false},
 		{"url", "https://a.example/${secret.other}", `not in "secrets"`, false},
+		{"url", "https://a.example/${secret:}", "nothing fills in", false},
 		{"query", "${request.body}", "only headers see", false},
 		{"header", "${secret:other}", `not in "secrets"`, false},
 		{"header", "${time.Unix()", "unclosed", true},

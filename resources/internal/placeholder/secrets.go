@@ -1,15 +1,14 @@
 package placeholder
 
 import (
+	"cmp"
 	"errors"
-	"fmt"
 	"maps"
 	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/drm-cluster/drm/internal/specs"
-	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 )
 
@@ -28,37 +27,39 @@ func (s Secrets) Check() error {
 	return errors.Join(wrong...)
 }
 
-// CheckURL returns raw with dummy text in place of its ${secret:name} placeholders, ready for URL validation. It
+// CheckURL returns raw with an asterisk in place of its ${secret:name} placeholders, ready for URL validation. It
 // returns an error if a secret is undefined or comes before the path, where it would choose the host.
 func (s Secrets) CheckURL(field, raw string) (string, error) {
-	plain, err := fillURL(raw, func(before, name string) (string, error) {
-		if _, path, _ := strings.Cut(before, "://"); !strings.ContainsAny(path, "/?") {
+	t, err := parseURL[Common](raw)
+	var plain strings.Builder
+	for _, p := range t {
+		_, path, _ := strings.Cut(plain.String(), "://")
+		switch {
+		case p.expression != nil:
+			err = errors.ErrUnsupported
+		case p.secret != "" && !strings.ContainsAny(path, "/?"):
 			return "", specs.Wrong(field, "has a ${secret:…} before its path; a secret cannot be part of the scheme, host or port")
 		}
-		if _, known := s[name]; !known {
-			return "", missingSecret(field, "${secret:"+name+"}")
-		}
-		return "secret", nil
-	})
-	if err == nil && specs.HasPlaceholder(plain) {
-		return "", specs.Wrong(field, "has an unsupported ${…} placeholder; write ${secret:name} for an entry of secrets, or %24%7B for a literal ${")
+		plain.WriteString(cmp.Or(p.text, "*"))
 	}
-	return plain, err
+	if err != nil {
+		return "", specs.Wrong(field, "has an unsupported ${…} placeholder; write ${secret:name} for an entry of secrets, or $${ for a literal ${")
+	}
+	return plain.String(), t.Check(field, s)
 }
 
-// FillURL substitutes escaped secrets into a URL that has passed CheckURL. It resolves the secrets on every call.
-// Errors never include a value.
+// FillURL substitutes escaped secrets into a spec's URL that has passed CheckURL. raw must not be a URL that has been
+// filled in. It resolves the secrets on every call. Errors never include a value.
 func (s Secrets) FillURL(raw string) (string, error) {
-	return fillURL(raw, func(before, name string) (string, error) {
-		value, err := s[name].Read()
-		if err != nil {
-			return "", fmt.Errorf("fill in ${secret:%s}: %w", name, err)
-		}
-		if strings.Contains(before, "?") {
-			return url.QueryEscape(value), nil
-		}
-		return url.PathEscape(value), nil
-	})
+	if !strings.Contains(raw, "${") {
+		return keepEscapes(raw), nil
+	}
+	t, err := parseURL[Common](raw)
+	if err != nil {
+		return "", err
+	}
+	filled, err := t.FillURL(Common{}, s)
+	return keepEscapes(filled), err
 }
 
 // RedactURL is like the function RedactURL, and also replaces the values of secrets in the path with their
@@ -71,28 +72,4 @@ func (s Secrets) RedactURL(raw string) string {
 		}
 	}
 	return shown
-}
-
-// fillURL replaces each ${secret:name} in raw with value(before, name), where before is the output so far.
-func fillURL(raw string, value func(before, name string) (string, error)) (string, error) {
-	var b strings.Builder
-	for rest := raw; b.Len()+len(rest) <= expr.MaxHeadBytes; {
-		before, from, found := strings.Cut(rest, "${secret:")
-		name, after, closed := strings.Cut(from, "}")
-		if !found || !closed {
-			if b.Len() == 0 {
-				return raw, nil
-			}
-			b.WriteString(rest)
-			return b.String(), nil
-		}
-		b.WriteString(before)
-		text, err := value(b.String(), name)
-		if err != nil {
-			return "", err
-		}
-		b.WriteString(text)
-		rest = after
-	}
-	return "", expr.ErrHeadTooLarge
 }

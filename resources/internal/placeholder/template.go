@@ -2,7 +2,6 @@ package placeholder
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,9 +18,9 @@ import (
 // Template is text with placeholders: ${expression}, or ${secret:name} for an entry of "secrets". "$${" is a literal
 // "${". In a spec it is a string, or an object or list whose strings may contain placeholders.
 //
-// Within JSON, values are escaped so that they cannot break out of their string. In an object or list, a string that
-// consists of a single expression is replaced by the value itself, of any type. In other text, strings are inserted
-// unchanged and other values as JSON.
+// Between double quotes, values are escaped as in JSON, so that they cannot break out of their string. In an object or
+// list, a string that consists of a single expression is replaced by the value itself, of any type. Elsewhere, strings
+// are inserted unchanged and other values as JSON; FillMessage restricts those that drm has received.
 //
 // Filling fails if a URL, parameter or header exceeds 2 MiB, or other text is 16 MiB larger than the values of E.
 type Template[E any] []segment[E]
@@ -33,6 +32,8 @@ type segment[E any] struct {
 	secret     string
 	mode       fillMode
 	isWhole    bool // the segment is a whole value, in which a time needs no quotes
+
+	followsBackslash bool // between quotes, the text before ends with a backslash that would escape the value
 }
 
 // fillMode is how the value of a placeholder is encoded.
@@ -41,7 +42,7 @@ type fillMode int
 const (
 	fillRaw      fillMode = iota // strings unchanged, other values as JSON
 	fillInString                 // escaped for the inside of a JSON string
-	fillInQuotes                 // like fillInString for strings, and like fillRaw for other values
+	fillInQuotes                 // like fillInString, but nil is null
 	fillJSON                     // as a JSON value
 )
 
@@ -70,23 +71,17 @@ func (t *Template[E]) UnmarshalText(b []byte) error {
 	return err
 }
 
-// markQuoted makes the placeholders within strings escape their text, if t is a JSON object or list only once it is
-// filled in, such as {"n": ${page}, "after": "${cursor}"}. An expression that joins strings with "," stays unescaped.
+// markQuoted makes the placeholders that stand between double quotes escape their values, as the second one does in
+// 42[${page}, "${cursor}"].
 func (t Template[E]) markQuoted() {
-	var example strings.Builder
-	var quoted []*segment[E]
-	quotes := 0
+	inQuotes, afterBackslash := false, false
 	for i, p := range t {
-		example.WriteString(cmp.Or(p.text, "0"))
-		unescaped := strings.ReplaceAll(p.text, `\\`, "")
-		quotes += strings.Count(unescaped, `"`) - strings.Count(unescaped, `\"`)
-		if quotes%2 == 1 && (p.secret != "" || p.expression != nil && !strings.Contains(p.expression.String(), `","`)) {
-			quoted = append(quoted, &t[i])
+		for _, c := range []byte(p.text) {
+			inQuotes = inQuotes != (c == '"' && !afterBackslash)
+			afterBackslash = c == '\\' && inQuotes && !afterBackslash
 		}
-	}
-	if text := strings.TrimSpace(example.String()); strings.IndexAny(text, "{[") == 0 && json.Valid([]byte(text)) {
-		for _, p := range quoted {
-			p.mode, p.isWhole = fillInQuotes, true
+		if p.text == "" && inQuotes {
+			t[i].mode, t[i].followsBackslash, afterBackslash = fillInQuotes, afterBackslash, false
 		}
 	}
 }
@@ -177,7 +172,7 @@ func (t *templateParser[E]) parseText(text string, mode fillMode) error {
 		}
 		inside := text[start+2 : start+2+length]
 		text = text[start+2+length+1:]
-		if name, ok := strings.CutPrefix(inside, "secret:"); ok {
+		if name, ok := strings.CutPrefix(inside, "secret:"); ok && name != "" {
 			t.add(segment[E]{secret: name, mode: mode})
 			continue
 		}
@@ -322,37 +317,53 @@ func (t Template[E]) render(values E, limit int, fill func(segment[E]) (string, 
 
 // fill renders one segment according to its mode.
 func (s segment[E]) fill(values E, secrets map[string]specs.Secret) (string, error) {
-	var value any
-	var err error
+	value, err := s.evaluate(values, secrets)
+	if err != nil {
+		return "", err
+	}
+	return s.encode(value)
+}
+
+// evaluate returns the value of a placeholder, or the text of a literal segment.
+func (s segment[E]) evaluate(values E, secrets map[string]specs.Secret) (value any, err error) {
 	switch {
 	case s.secret != "":
 		if value, err = secrets[s.secret].Read(); err != nil {
-			return "", fmt.Errorf("fill in ${secret:%s}: %w", s.secret, err)
+			return nil, fmt.Errorf("fill in ${secret:%s}: %w", s.secret, err)
 		}
 	case s.expression != nil:
 		if value, err = s.expression.Eval(values); err != nil {
-			return "", fmt.Errorf("fill in ${%s}: %w", s.expression, err)
+			return nil, fmt.Errorf("fill in ${%s}: %w", s.expression, err)
 		}
 	default:
 		return s.text, nil
 	}
-	if at, isTime := value.(time.Time); isTime && s.isWhole {
+	return value, nil
+}
+
+// encode returns a result of evaluate as text, according to the mode of s.
+func (s segment[E]) encode(value any) (string, error) {
+	if at, isTime := value.(time.Time); isTime && (s.isWhole || s.mode == fillInQuotes) {
 		value = at.Format(time.RFC3339Nano)
 	}
 	text, isText := value.(string)
 	switch {
-	case s.mode == fillRaw && (isText || value == nil && s.isWhole):
-		return text, nil
-	case isText && s.mode != fillJSON:
-		return escapeJSONString(text), nil
 	case value == nil && s.mode == fillInString:
 		return "", fmt.Errorf("fill in ${%s}: the value is nil", s.expression)
+	case s.mode == fillJSON, !isText && (value != nil || !s.isWhole):
+		raw, err := scan.EncodeJSON(value)
+		if err != nil {
+			return "", err
+		}
+		text = string(raw)
 	}
-	raw, err := scan.EncodeJSON(value)
-	if err == nil && s.mode == fillInString {
-		return escapeJSONString(string(raw)), nil
+	if s.mode == fillInString || s.mode == fillInQuotes {
+		text = escapeJSONString(text)
 	}
-	return string(raw), err
+	if s.followsBackslash {
+		text = `\` + text
+	}
+	return text, nil
 }
 
 // escapeJSONString returns text as a JSON string without the surrounding quotes.
@@ -393,64 +404,54 @@ func (s segment[E]) source() string {
 	return s.text
 }
 
-// FillURL returns a URL whose values are escaped for the path or the query. A value in the path must not be empty, "."
-// or "..", which would name another resource. Secrets are left for Secrets.FillURL.
-func (t Template[E]) FillURL(values E) (string, error) {
-	return t.fillEscaped(values, func(value string, inQuery bool) (string, bool) {
-		if inQuery {
-			return url.QueryEscape(value), true
-		}
-		return url.PathEscape(value), value != "" && value != "." && value != ".."
-	})
-}
-
-// FillHeader returns a header's value. In the values filled in, every byte but printable ASCII is percent-encoded.
-func (t Template[E]) FillHeader(values E) (string, error) {
-	return t.fillEscaped(values, func(value string, _ bool) (string, bool) { return PercentEncode(value, ""), true })
-}
-
-// fillEscaped renders the template, passing each expression's value to escape, and whether it follows a "?". escape
-// returns false for a value that is not allowed in a URL path. Secret placeholders are left in place.
-func (t Template[E]) fillEscaped(values E, escape func(value string, inQuery bool) (string, bool)) (string, error) {
+// FillURL returns a URL whose values are escaped for the path or the query. The result of an expression in the path
+// must not be empty, "." or "..", which would name another resource.
+func (t Template[E]) FillURL(values E, secrets map[string]specs.Secret) (string, error) {
 	inQuery := false
 	return t.render(values, expr.MaxHeadBytes, func(p segment[E]) (string, error) {
-		if p.expression == nil {
-			inQuery = inQuery || strings.Contains(p.source(), "?")
-			return p.source(), nil
-		}
-		text, err := p.evalText(values)
-		if err != nil {
-			return "", fmt.Errorf("fill in ${%s}: %w", p.expression, err)
-		}
-		text, ok := escape(text, inQuery)
-		if !ok {
+		value, err := p.fillRequired(values, secrets)
+		switch {
+		case err != nil, p.text != "":
+			inQuery = inQuery || strings.Contains(p.text, "?")
+			return value, err
+		case inQuery:
+			return url.QueryEscape(value), nil
+		case p.expression != nil && (value == "" || value == "." || value == ".."):
 			return "", fmt.Errorf(`fill in ${%s}: a path segment cannot be empty, "." or ".."`, p.expression)
 		}
-		return text, nil
+		return url.PathEscape(value), nil
 	})
 }
 
-// evalText returns the value of an expression as text: strings and times without quotes, all else as JSON.
-func (s segment[E]) evalText(values E) (string, error) {
-	value, err := s.expression.Eval(values)
-	if err != nil {
+// FillHeader returns a header's value. In the results of expressions, every byte but printable ASCII is
+// percent-encoded.
+func (t Template[E]) FillHeader(values E, secrets map[string]specs.Secret) (string, error) {
+	return t.render(values, expr.MaxHeadBytes, func(p segment[E]) (string, error) {
+		text, err := p.fillRequired(values, secrets)
+		if p.expression != nil {
+			text = PercentEncode(text, "")
+		}
+		return text, err
+	})
+}
+
+// fillRequired is fill for a URL or a header in which nil is an error, and no value has quotes around it.
+func (s segment[E]) fillRequired(values E, secrets map[string]specs.Secret) (string, error) {
+	value, err := s.evaluate(values, secrets)
+	text, isText := value.(string)
+	switch {
+	case err != nil:
 		return "", err
-	}
-	if value == nil {
-		return "", fmt.Errorf("the value is nil; add a default, such as ${%s ?? 'none'}", s.expression)
-	}
-	if text, _ := value.(string); len(text) > expr.MaxHeadBytes { // before escaping multiplies it
+	case value == nil:
+		return "", fmt.Errorf("fill in ${%s}: the value is nil; add a default, such as ${%[1]s ?? 'none'}", s.expression)
+	case len(text) > expr.MaxHeadBytes: // before escaping multiplies it
 		return "", expr.ErrHeadTooLarge
+	case !isText:
+		if raw, _ := scan.EncodeJSON(value); bytes.HasPrefix(raw, []byte(`"`)) { // such as a time
+			value = string(scan.Unquote(raw))
+		}
 	}
-	raw, err := scan.EncodeJSON(value)
-	text := string(raw)
-	if strings.HasPrefix(text, `"`) {
-		err = json.Unmarshal(raw, &text)
-	}
-	if s.mode == fillInString {
-		text = escapeJSONString(text)
-	}
-	return text, err
+	return s.encode(value)
 }
 
 // PercentEncode encodes the bytes of s that are not printable ASCII, and those in also.

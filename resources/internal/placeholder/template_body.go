@@ -1,11 +1,15 @@
 package placeholder
 
 import (
+	"bytes"
+	"encoding/json"
 	"encoding/xml"
+	"fmt"
 	"net/url"
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/internal/specs"
@@ -18,14 +22,41 @@ import (
 // receivedNames lists the variables of placeholders whose values come from a server or a message.
 var receivedNames = []string{"data", "cursor", "next", "resume", "url_from", "token"}
 
-// isReceived reports whether the value of s depends on a server or a message.
+// isReceived reports whether the value of s may contain text from a server or a message.
 func (s segment[E]) isReceived() bool {
 	return s.expression != nil && slices.ContainsFunc(receivedNames, s.expression.Uses)
 }
 
-// matchesSource reports whether s is an expression in whose source pattern occurs.
-func (s segment[E]) matchesSource(pattern *regexp.Regexp) bool {
-	return s.expression != nil && pattern.MatchString(s.expression.String())
+// otherQuotes escapes, within the strings of a JSON value, the quotes that JSON leaves alone.
+var otherQuotes = strings.NewReplacer("'", `\u0027`, "`", `\u0060`)
+
+// isStructure reports whether r can end a string, a line or a frame in some format.
+func isStructure(r rune) bool { return strings.ContainsRune("\"'`\\", r) || unicode.IsControl(r) }
+
+// FillMessage is Fill for a message or a body, in which a received value must not become structure. Outside double
+// quotes, no escape suits every format. So received text with a quote, a backslash or a control character is an error
+// there, unless it is the whole message. An object, a list and the result of toJSON are one JSON value on one line.
+func (t Template[E]) FillMessage(values E, secrets map[string]specs.Secret) (string, error) {
+	if len(t) == 1 {
+		return t.Fill(values, secrets)
+	}
+	return t.render(values, expr.MaxTextBytes, func(p segment[E]) (string, error) {
+		value, err := p.evaluate(values, secrets)
+		if err != nil {
+			return "", err
+		}
+		text, err := p.encode(value)
+		if err != nil || p.mode != fillRaw || !strings.ContainsFunc(text, isStructure) || !p.isReceived() || p.expression.IsChoice() {
+			return text, err
+		}
+		if _, isText := value.(string); isText && !p.expression.Calls("toJSON") {
+			return "", fmt.Errorf("fill in ${%s}: the value has a quote, a backslash or a control character, which could change the message; "+
+				"put the placeholder between double quotes, or encode the value, as in ${toJSON(%[1]s)}", p.expression)
+		}
+		var line bytes.Buffer
+		err = json.Compact(&line, []byte(text)) // toJSON indents
+		return otherQuotes.Replace(line.String()), err
+	})
 }
 
 // FillForm is Fill for a URL-encoded form: it escapes the values of fields, unless the spec has escaped them. A
@@ -40,7 +71,7 @@ func (t Template[E]) FillForm(values E, secrets map[string]specs.Secret) (string
 			return "", err
 		}
 		addsField := !p.isWhole && p.expression != nil && strings.HasPrefix(text, "&") && strings.Contains(p.expression.String(), "&")
-		isEscaped := (!p.isReceived() || p.matchesSource(percentEscape)) && isFormEscaped(text)
+		isEscaped := (!p.isReceived() || percentEscape.MatchString(p.expression.String())) && isFormEscaped(text)
 		if (p.expression != nil || p.secret != "") && !addsField && inValue && !isEscaped {
 			text = url.QueryEscape(text)
 		}
@@ -63,20 +94,25 @@ func isFormEscaped(text string) bool {
 		!strings.ContainsAny(text, "& ") && !escapedAlphanumeric.MatchString(text)
 }
 
-// xmlMarkup matches the end of an element, an entity, or the start of an attribute's value.
-var xmlMarkup = regexp.MustCompile(`</|/>|&#?\w+;|\w=\\?["']`)
-
 // FillXML is Fill for an XML document: it escapes values for text, attributes and CDATA sections, unless the spec has
-// escaped them. An expression that writes markup itself, as in ${'<a>' + cursor + '</a>'}, is filled in unchanged.
+// escaped them. A choice between fixed texts, such as ${cursor == "" ? "" : "<after>"}, is the spec's own markup.
 func (t Template[E]) FillXML(values E, secrets map[string]specs.Secret) (string, error) {
 	const openCDATA, closeCDATA = "<![CDATA[", "]]>"
+	const splitCDATA = closeCDATA + openCDATA
 	inCDATA, tail := false, "" // tail ends the text so far, because a marker may span segments
 	return t.render(values, expr.MaxTextBytes, func(p segment[E]) (string, error) {
+		p.mode, p.isWhole, p.followsBackslash = fillRaw, p.mode == fillInQuotes, false // XML has its own escapes between quotes
 		text, err := p.fill(values, secrets)
 		switch {
-		case err != nil, p.text != "", p.matchesSource(xmlMarkup):
+		case err != nil, p.text != "", p.expression != nil && p.expression.IsChoice():
 		case inCDATA:
-			text = strings.ReplaceAll(text, closeCDATA, "]]"+closeCDATA+openCDATA+">")
+			text = strings.ReplaceAll(text, closeCDATA, "]]"+splitCDATA+">")
+			if strings.HasSuffix(tail, "]") { // the value could complete the end of the section, or else begin it
+				text = splitCDATA + text
+			}
+			if strings.HasSuffix(text, "]") {
+				text += splitCDATA
+			}
 		case p.isReceived() || !isXMLContent(text):
 			var escaped strings.Builder
 			_ = xml.EscapeText(&escaped, []byte(text)) // a Builder never fails

@@ -11,10 +11,7 @@ import (
 // ParseURL returns the outline and the template of a spec's URL. The outline has an asterisk for each expression, and
 // stands for the URL in checks, limits and logs. A URL without expressions is its own outline, and has no template.
 func ParseURL[E any](field, raw string, defined Secrets) (outline string, t Template[E], err error) {
-	if strings.Count(raw, "${") == strings.Count(raw, "${secret:") {
-		return raw, nil, nil
-	}
-	if err := t.UnmarshalText([]byte(raw)); err != nil {
+	if t, err = parseURL[E](raw); err != nil {
 		return raw, nil, specs.Wrong(field, describeUnfilled(err))
 	}
 	outline, fixed := t.Outline()
@@ -23,6 +20,16 @@ func ParseURL[E any](field, raw string, defined Secrets) (outline string, t Temp
 	}
 	return outline, t, errors.Join(Check(field, t, defined),
 		specs.WrongIf(!HasFixedHost(t), field, "has a ${…} before its path: an expression can't choose the host"))
+}
+
+// parseURL returns the template of a URL. A literal ${ is percent-encoded, so that in an outline, which is parsed
+// again, each ${ begins a secret.
+func parseURL[E any](raw string) (t Template[E], err error) {
+	err = t.UnmarshalText([]byte(raw))
+	for i := range t {
+		t[i].text = strings.ReplaceAll(t[i].text, "${", "%24%7B")
+	}
+	return t, err
 }
 
 // HasFixedHost reports whether the path or query of a URL begins before its first expression.
@@ -37,10 +44,23 @@ func (f Filler[E]) FillURL(outline string, t Template[E]) (string, error) {
 	if t == nil {
 		return f.Secrets.FillURL(outline)
 	}
-	// Escaping removes the braces from a value, so it can't become a ${secret:name}.
-	filled, err := f.fill(t, ignoreSecrets(Template[E].FillURL))
+	filled, err := f.fill(t, Template[E].FillURL)
 	if err != nil {
 		return "", fmt.Errorf("url: %w", err)
 	}
-	return f.Secrets.FillURL(filled)
+	return keepEscapes(filled), nil
+}
+
+// keepEscapes encodes the characters that are invalid in a path, such as é or }, if the path has escapes. Package url
+// would otherwise decode the whole path and encode it anew, which turns ..%2F into ../. A probe's {id} stays.
+func keepEscapes(raw string) string {
+	end := strings.IndexAny(raw+"?", "?#")
+	if !strings.Contains(raw[:end], "%") {
+		return raw
+	}
+	pieces := strings.Split(raw[:end], "{id}")
+	for i := range pieces {
+		pieces[i] = PercentEncode(pieces[i], " \"<>\\^`{|}")
+	}
+	return strings.Join(pieces, "{id}") + raw[end:]
 }
