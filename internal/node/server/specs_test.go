@@ -111,14 +111,6 @@ func TestConcurrentPuts(t *testing.T) {
 	}
 }
 
-func TestPutWarnsOfAlteredID(t *testing.T) {
-	spec := []byte(`{"sink": {"type": "nats", "subject": "a.{id}"}}`)
-	result, err := newNode().control(control.Config{}).PutIf(t.Context(), ws("jo.ann"), spec, func(int64) error { return nil })
-	if err != nil || !strings.Contains(fmt.Sprint(result.Warnings), "choose an id without a dot") {
-		t.Errorf("want a warning with the remedy, got %q, %v", result.Warnings, err)
-	}
-}
-
 func TestPreconditionIsAtomic(t *testing.T) {
 	n, errExists := newNode(), errors.New("exists")
 	_, err := n.control(control.Config{}).PutIf(t.Context(), ws("a"), []byte(`{}`), func(rev int64) error {

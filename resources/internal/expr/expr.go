@@ -23,8 +23,8 @@ const maxSourceBytes = 4 << 10
 
 // Program is a compiled expression. It is safe for concurrent use.
 type Program struct {
+	*sharedCode
 	source string
-	code   *vm.Program
 	result reflect.Kind
 
 	observed func(env any) (any, error) // replaces Run; see Observe
@@ -37,11 +37,25 @@ type Program struct {
 // expressions.
 func Compile[E any](source string, result reflect.Kind) (*Program, error) {
 	key := codeKey{source, reflect.TypeFor[E](), result}
-	code, err := compiled.Get(key, func() (*vm.Program, error) { return compileCode[E](source, result, nil) })
+	shared, err := compiled.Get(key, func() (*sharedCode, error) {
+		code, err := compileCode[E](source, result, nil)
+		if err != nil {
+			return nil, err
+		}
+		root := parseRoot(source)
+		call, isCall := root.(*ast.BuiltinNode)
+		return &sharedCode{code, isLiteralChoice(root), isCall && call.Name == "toJSON"}, nil
+	})
 	if err != nil {
 		return nil, err
 	}
-	return &Program{source: source, code: code, result: result}, nil
+	return &Program{sharedCode: shared, source: source, result: result}, nil
+}
+
+// sharedCode is the part of a Program that follows from its codeKey.
+type sharedCode struct {
+	code             *vm.Program
+	isChoice, isJSON bool // see Expression.IsChoice and Expression.IsJSON
 }
 
 // codeKey holds the inputs of compileCode.
@@ -52,7 +66,7 @@ type codeKey struct {
 }
 
 // compiled holds the code that is in use in this process.
-var compiled pool.Weak[codeKey, vm.Program]
+var compiled pool.Weak[codeKey, sharedCode]
 
 // compileCode compiles source. edit, if not nil, may change each node of the parsed expression.
 func compileCode[E any](source string, result reflect.Kind, edit visitorFunc) (*vm.Program, error) {

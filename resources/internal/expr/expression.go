@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"reflect"
 
-	"github.com/expr-lang/expr/ast"
-
 	"github.com/drm-cluster/drm/resources/internal/lazy"
 )
 
@@ -50,14 +48,11 @@ func (x Expression[E, R]) Uses(field string) bool {
 	return !x.Empty() && x.program.Uses(field)
 }
 
-// Calls reports whether the result of the expression is that of the given built-in function.
-func (x Expression[E, R]) Calls(function string) bool {
-	call, ok := parseRoot(x.text).(*ast.BuiltinNode)
-	return ok && call.Name == function
-}
+// IsJSON reports whether the last step of the expression is toJSON.
+func (x Expression[E, R]) IsJSON() bool { return !x.Empty() && x.program.isJSON }
 
 // IsChoice reports whether the expression only chooses between literal texts, as a > 1 ? 'x' : 'y' does.
-func (x Expression[E, R]) IsChoice() bool { return isLiteralChoice(parseRoot(x.text)) }
+func (x Expression[E, R]) IsChoice() bool { return !x.Empty() && x.program.isChoice }
 
 // Eval evaluates the expression, which must not be empty. An error is specific to values: a member may be missing, for
 // example, or the evaluation may exceed the step limit.

@@ -35,7 +35,7 @@ func CompileEdited[E any](source string, edit func(string) string) (*Program, er
 			}
 		}
 	})
-	return &Program{source: source, code: code, result: reflect.Interface}, err
+	return &Program{sharedCode: &sharedCode{code: code}, source: source, result: reflect.Interface}, err
 }
 
 // ListLiteralTexts returns the literal texts of an expression, and what + makes of them if every other operand is 0:

@@ -49,7 +49,7 @@ func (t Template[E]) FillMessage(values E, secrets map[string]specs.Secret) (str
 		if err != nil || p.mode != fillRaw || !strings.ContainsFunc(text, isStructure) || !p.isReceived() || p.expression.IsChoice() {
 			return text, err
 		}
-		if _, isText := value.(string); isText && !p.expression.Calls("toJSON") {
+		if _, isText := value.(string); isText && !p.expression.IsJSON() {
 			return "", fmt.Errorf("fill in ${%s}: the value has a quote, a backslash or a control character, which could change the message; "+
 				"put the placeholder between double quotes, or encode the value, as in ${toJSON(%[1]s)}", p.expression)
 		}
