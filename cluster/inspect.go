@@ -603,6 +603,10 @@ func (l *Loop) countHolds(s *Stats) {
 	}
 }
 
+// Addresses returns the Address of each node in the view that has one. It doesn't block, and may be called from any
+// goroutine. The caller must not modify the result.
+func (l *Loop) Addresses() []string { return *cmp.Or(l.addresses.Load(), new([]string)) }
+
 // query runs f on the loop's goroutine, between two iterations, and waits for it.
 func (l *Loop) query(ctx context.Context, f func()) error {
 	done := make(chan struct{})

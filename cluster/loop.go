@@ -22,6 +22,8 @@ type Loop struct {
 	stats   atomic.Pointer[Stats]
 	queries chan func()
 
+	addresses atomic.Pointer[[]string] // view.addresses, for other goroutines
+
 	// The loop's inputs, in addition to the timer and the store's batches.
 	results  chan func()   // callbacks of completed requests
 	returned chan *run     // runs whose runner has returned
@@ -263,6 +265,7 @@ func (l *Loop) runTurn(now Instant, inputIdle bool) {
 	if l.checkTerm(); l.end != nil {
 		return
 	}
+	l.addresses.Store(l.view.addresses) // before a run starts
 	l.markDue(now)
 	l.advanceDirty(now)
 	if inputIdle {

@@ -418,8 +418,12 @@ func byID(a, b *peer) int { return cmp.Or(cmp.Compare(a.id, b.id), cmp.Compare(a
 func (v *view) updateMembers() {
 	v.members = slices.SortedFunc(maps.Values(v.nodes), byID)
 	v.version = v.commonPlanner()
+	v.addresses = new([]string)
 	zones := map[string]*zone{}
 	for _, p := range v.members {
+		if p.Address != "" {
+			*v.addresses = append(*v.addresses, p.Address)
+		}
 		p.sharesPlanner, p.zone = slices.Contains(p.Planners, v.version), nil
 		if !p.acceptsWork() {
 			continue

@@ -33,6 +33,7 @@ type view struct {
 	classes        map[string]*class
 	planners       []int           // planner versions that this node supports
 	version        int             // the planner version in use
+	addresses      *[]string       // of the members that have one; copy-on-write
 	leases         map[LeaseID]int // number of claims on each lease
 	claimsByOrigin map[uint16]int  // number of claims that name each origin, by its marker
 	kinds          map[string]*internedKind

@@ -107,13 +107,14 @@ const (
 	BlockMetadata  = "metadata"   // a well-known address of a metadata service
 	BlockPrivate   = "private"
 	BlockStore     = "store"   // drm's own store
+	BlockNode      = "node"    // the API of a node
 	BlockSpecial   = "special" // reserved, multicast, documentation and similar ranges
 	BlockSpec      = "spec"    // the resource's own network.allow_cidrs or network.deny_cidrs
 )
 
 // BlockReasons returns all reasons for which the egress guard refuses an address.
 func BlockReasons() []string {
-	return []string{BlockLoopback, BlockLinkLocal, BlockMetadata, BlockPrivate, BlockStore, BlockSpecial, BlockSpec}
+	return []string{BlockLoopback, BlockLinkLocal, BlockMetadata, BlockPrivate, BlockStore, BlockNode, BlockSpecial, BlockSpec}
 }
 
 // Connection records a connection's change of state. from is "" for a new connection, and to is "" for one that ends.

@@ -112,6 +112,7 @@ func (o Options) newExtension(env node.Env) node.Extension {
 	}
 	ext.Close = func() {
 		defer e.etcd.close()
+		defer e.nodes.close()
 		e.clients.Close()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
@@ -142,16 +143,16 @@ func (o Options) newDependencies(env node.Env, meter metrics.Meter, topicFull fu
 	} else if files.Limit > 0 {
 		env.Log.Info("the open file limit bounds the connections of resources", "connections", files.Resources, "limit", files.Limit)
 	}
-	etcd := newEtcdAddresses(env.Etcd, env.Log)
+	etcd, nodes := newEtcdAddresses(env.Etcd, env.Log), newNodeAddresses(env.APIs, env.Log)
 	egressGuard := &egress.Guard{
-		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, Store: etcd.current,
+		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, Store: etcd.current, Nodes: nodes.withPort,
 		Descriptors: files.Resources, Meter: meter,
 	}
 	e := dependencies{
 		origin: webhookOrigin(env.Etcd), userAgent: "drm/" + env.Version, store: env.Etcd, topics: env.Topics, book: env.Book, egressGuard: egressGuard,
 		budgets: pacing.NewBudgets(func() int { return env.Stats().Working }, meter),
 		clients: httpclient.NewClients(egressGuard), dialer: redisconn.NewDialer(egressGuard),
-		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), allRunners: env.Runners, etcd: etcd, publish: env.Publish,
+		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), allRunners: env.Runners, etcd: etcd, nodes: nodes, publish: env.Publish,
 	}
 	e.nats = natsconn.New(natsconn.Options{Guard: egressGuard, Name: e.userAgent + " " + env.Node, Log: e.log})
 	e.pulls = polling.NewSet(polling.Options{Clients: e.clients, Budgets: e.budgets, Agent: e.userAgent, Meter: meter, Log: e.log})

@@ -39,7 +39,8 @@ type dependencies struct {
 	topics      *eventlog.Log
 	book        *state.Book
 	egressGuard *egress.Guard
-	etcd        *etcdAddresses
+	etcd        *addressSet
+	nodes       *nodeAddresses
 	budgets     *pacing.Budgets
 	clients     *httpclient.Clients
 	nats        *natsconn.Conns

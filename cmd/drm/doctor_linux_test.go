@@ -57,22 +57,6 @@ func expectFinding(t *testing.T, f diagnose.Finding, state diagnose.Health, want
 	}
 }
 
-// noLoopback undoes a flag of the nodes of tests, of which drm doctor warns.
-const noLoopback = " --egress-allow-loopback=false"
-
-func TestDoctorWarnsIfSpecsReachTheAPI(t *testing.T) {
-	t.Parallel()
-	s := newTestCluster(t)
-	s.start("open", "reading --read-only", "closed"+noLoopback, "private --egress-allow-private"+noLoopback, "dev --"+devFlag,
-		"guarded --access-file="+writeTempFile(t, "access", "anonymous read\nnodes operate token-of-all-nodes"))
-	_, stdout, _ := callDRM(s.env, "doctor", "-o", "json")
-	for id, want := range map[string]bool{"open": true, "reading": true, "closed": false, "private": false, "dev": false, "guarded": false} {
-		if got := strings.Contains(stdout, "node "+id+": specs may call this node's API"); got != want {
-			t.Errorf("node %s: want a warning %t, got %s", id, want, stdout)
-		}
-	}
-}
-
 // Each node check first passes, and then fails on a real fault.
 func TestDoctorOfNodes(t *testing.T) {
 	t.Parallel()
@@ -81,7 +65,7 @@ func TestDoctorOfNodes(t *testing.T) {
 	if err := os.WriteFile(access, []byte("doctor read a-token-of-the-doctor\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s.start("a"+noLoopback, "b"+noLoopback)
+	s.start("a", "b")
 	if code, of := callDoctor(t, s.env); code != 0 {
 		t.Errorf("code %d with all well: %+v", code, of("nodes"))
 	}
@@ -92,7 +76,7 @@ func TestDoctorOfNodes(t *testing.T) {
 
 	ca := certtest.New(t, t.TempDir())
 	ca.LeafUntil("c", time.Now().Add(24*time.Hour))
-	s.start("c" + noLoopback + " --max-backlog=7 --access-file=" + access + " --listen-cert=" + ca.Cert("c") + " --listen-key=" + ca.Key("c"))
+	s.start("c --max-backlog=7 --access-file=" + access + " --listen-cert=" + ca.Cert("c") + " --listen-key=" + ca.Key("c"))
 	code, of := callDoctor(t, s.env)
 	expectFinding(t, of("port"), diagnose.Warning, "request to node c failed")
 	if code != 1 {
@@ -447,7 +431,7 @@ func terminateTLS(t *testing.T, endpoint string, config *tls.Config) string {
 func TestDoctorOfResources(t *testing.T) {
 	t.Parallel()
 	s := newTestCluster(t)
-	s.start("a" + noLoopback)
+	s.start("a")
 	s.put("websocket", "resting", `, "paused": true`)
 	if code, of := callDoctor(t, s.env); code != 0 {
 		t.Errorf("code %d with a paused resource, want 0: %+v", code, of("resources"))

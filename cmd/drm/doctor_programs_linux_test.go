@@ -25,6 +25,7 @@ const readerToken = "a-token-of-the-doctor"
 func (s *testCluster) startProgram(o drm.Options, setUp func(*drm.Node) http.Handler) *httptest.Server {
 	s.t.Helper()
 	server := httptest.NewUnstartedServer(nil)
+	o.Access.Delegated = true // the wait below calls Handler without a connection
 	o.Endpoints, o.Address, o.TTL, o.Log = s.etcd.Endpoints(), server.Listener.Addr().String(), time.Minute, slog.New(slog.DiscardHandler)
 	node, err := drm.Open(s.ctx, o)
 	if err != nil {

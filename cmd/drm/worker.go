@@ -103,9 +103,7 @@ func (w *worker) openForKinds(stdout io.Writer) error {
 		return err
 	}
 	specs.KeepFiles(w.envFile)
-	if len(w.secretDir) == 0 {
-		w.log.Info("specs may read any file that this node can read, except its own credentials; restrict this with --secret-dir")
-	}
+	w.member.AddListener(w.debugListen) // a heap profile has secrets
 	kinds.Add((*drm.Node)(w.member), kinds.Options{
 		Stdout: stdout, AllowPrivate: w.egressPrivate, AllowLoopback: w.egressLoopback,
 		SinkDir: w.sinkDir, SecretDirs: w.secretDir, MaxBacklog: w.maxBacklog, ResourceMetrics: w.resourceMetrics,
@@ -127,7 +125,9 @@ func (w *worker) openNode(newLeaseReporter func(*slog.Logger) func(cluster.Guard
 		Etcd: cfg, WaitForEtcd: newWaitPolicy(cfg, w.etcdWait),
 		TTL: w.ttl, TakeoverSlack: w.effectiveSlack(), DrainTimeout: w.drainTimeout, StopGrace: stopGrace,
 		Log: slog.New(w.handler), Hosts: w.hosts, Environment: w.environment, Access: w.AccessOptions, Dev: w.dev,
-		DescribeFlags:    func() (map[string]string, []string) { return w.sharedFlags(), w.listPortWarnings() },
+		DescribeFlags: func() (map[string]string, []string) {
+			return w.sharedFlags(), w.member.AccessWarnings(w.listener.Addr())
+		},
 		NewLeaseReporter: newLeaseReporter,
 		Observe:          w.gc.Observe,
 	})
@@ -135,18 +135,6 @@ func (w *worker) openNode(newLeaseReporter func(*slog.Logger) func(cluster.Guard
 		w.log = w.member.Log()
 	}
 	return err
-}
-
-// listPortWarnings returns what drm doctor reports about the access to the node's HTTP port.
-func (w *worker) listPortWarnings() []string {
-	at := w.listener.Addr().(*net.TCPAddr)
-	warnings := w.member.AccessWarnings(at)
-	isReachable := w.egressLoopback && (at.IP.IsLoopback() || at.IP.IsUnspecified()) || w.egressPrivate && !at.IP.IsLoopback()
-	if isReachable && w.RightsFile == "" && w.ClientCAFile == "" && !w.dev {
-		warnings = append(warnings, "specs may call this node's API, which has no access control: "+
-			"set --access-file, or remove --egress-allow-loopback and --egress-allow-private")
-	}
-	return warnings
 }
 
 // serve runs the node and its HTTP servers, and handles signals, until the node has left the cluster. drain must cancel

@@ -32,6 +32,8 @@ type Env struct {
 
 	Stats   func() cluster.Stats
 	Cluster func(context.Context) (cluster.ClusterInfo, error)
+	// APIs returns the host:port of every node's API. It doesn't block.
+	APIs func() []string
 	// Runners returns all runners of the node. Call it only while the node runs.
 	Runners func() map[string]cluster.Runner
 	// Publish publishes events, also to a topic that is full.
@@ -79,7 +81,7 @@ func (n *Node) Extend(build func(Env) Extension) {
 	extension := build(Env{
 		Node: n.ID(), Version: n.cfg.Self.Version, Etcd: n.etcd, Topics: n.topics, Book: n.book, Metrics: n.metrics, Log: n.log,
 		OwnFiles: []string{etcd.Cert, etcd.Key, access.RightsFile, access.CertFile, access.KeyFile},
-		Stats:    n.stats, Cluster: n.clusterInfo, Runners: func() map[string]cluster.Runner { return n.runners }, Publish: n.publishEvents,
+		Stats:    n.stats, Cluster: n.clusterInfo, APIs: n.listAPIs, Runners: func() map[string]cluster.Runner { return n.runners }, Publish: n.publishEvents,
 	})
 	queued := newQueuedRuns(n.reporter)
 	extension.Observers, extension.Services = append(extension.Observers, queued.observe), append(extension.Services, queued.run)

@@ -25,10 +25,31 @@ func (n *Node) Probes() http.Handler { return server.NewProbes(n.serverOptions()
 
 // Serve serves Handler on ln, with TLS if Config.Access has a certificate, until ctx ends.
 func (n *Node) Serve(ctx context.Context, ln net.Listener) error {
+	n.AddListener(ln.Addr().String())
 	for _, warning := range n.AccessWarnings(ln.Addr()) {
 		n.log.Warn(warning, "listen", ln.Addr().String())
 	}
 	return server.Serve(ctx, n.access.Listen(ln), n.Handler())
+}
+
+// AddListener records an address at which this process serves what no resource may reach. It ignores one without a port.
+func (n *Node) AddListener(address string) {
+	n.listening.Lock()
+	defer n.listening.Unlock()
+	if _, port, err := net.SplitHostPort(address); err == nil {
+		n.listeners = append(n.listeners, "127.0.0.1:"+port) // for the egress guard, that stands for this machine
+	}
+}
+
+// listAPIs implements Env.APIs. The node's own listeners may differ from the address that it advertises.
+func (n *Node) listAPIs() []string {
+	var advertised []string
+	if loop := n.loop.Load(); loop != nil {
+		advertised = loop.Addresses()
+	}
+	n.listening.Lock()
+	defer n.listening.Unlock()
+	return slices.Concat(advertised, n.listeners)
 }
 
 // AccessWarnings returns warnings about insecure settings for serving the API at an address.

@@ -88,6 +88,9 @@ type Node struct {
 
 	historyFailure atomic.Pointer[HistoryFailure]
 
+	listening sync.Mutex // guards listeners
+	listeners []string   // see AddListener
+
 	loop    atomic.Pointer[cluster.Loop]
 	running atomic.Bool
 	tasks   sync.WaitGroup // Run and RunSchedule

@@ -19,7 +19,7 @@ var kindsMutants = []mutant{
 	},
 	{
 		rule: "The endpoints are blocked without a member list.", broken: "only listed URLs are blocked",
-		edits: []edit{{"resources/etcd_addresses.go", "append(store.Endpoints(), listed...)", "listed"}},
+		edits: []edit{{"resources/addresses.go", "append(store.Endpoints(), listed...)", "listed"}},
 		in:    "resources", test: "TestAllListedMembersAreBlocked", output: `want it blocked as etcd: true`,
 	},
 	{
@@ -34,32 +34,32 @@ var kindsMutants = []mutant{
 	},
 	{
 		rule: "The first dial waits for the member list.", broken: "the first refresh has the short wait",
-		edits: []edit{{"resources/etcd_addresses.go", "if a.ready != nil {", "if true {"}},
+		edits: []edit{{"resources/addresses.go", "if a.ready != nil {", "if true {"}},
 		in:    "resources", test: "TestFirstDialWaitsForTheMemberList", output: `want it blocked as etcd: true`,
 	},
 	{
 		rule: "Later dials wait only briefly for a lookup.", broken: "dials wait for every lookup",
-		edits: []edit{{"resources/etcd_addresses.go", "if a.ready != nil {", "if false {"}},
+		edits: []edit{{"resources/addresses.go", "if a.ready != nil {", "if false {"}},
 		in:    "resources", test: "TestEtcdNamesAreResolvedAgain", output: `two dials waited`,
 	},
 	{
 		rule: "The names of etcd's members are resolved again.", broken: "names are resolved once",
-		edits: []edit{{"resources/etcd_addresses.go", "time.Since(a.refreshedAt) < addressMaxAge", "a.ready != nil"}},
+		edits: []edit{{"resources/addresses.go", "time.Since(a.refreshedAt) < addressMaxAge", "a.ready != nil"}},
 		in:    "resources", test: "TestEtcdNamesAreResolvedAgain", output: `want it blocked as etcd: true`,
 	},
 	{
 		rule: "A failed lookup keeps the name's addresses.", broken: "a failed lookup clears them",
-		edits: []edit{{"resources/etcd_addresses.go", "; result.err == nil {", "; true {"}},
+		edits: []edit{{"resources/addresses.go", "; result.err == nil {", "; true {"}},
 		in:    "resources", test: "TestEtcdNamesAreResolvedAgain", output: `want it blocked as etcd: true`,
 	},
 	{
 		rule: "A failing lookup is logged once.", broken: "each failure is logged",
-		edits: []edit{{"resources/etcd_addresses.go", "!a.failing[subject] && ", ""}},
+		edits: []edit{{"resources/addresses.go", "!a.failing[subject] && ", ""}},
 		in:    "resources", test: "TestEtcdNamesAreResolvedAgain", output: `want once`,
 	},
 	{
 		rule: "A member on this machine is blocked on all of its addresses.", broken: "only the advertised address is blocked",
-		edits: []edit{{"resources/etcd_addresses.go", "slices.Concat(ips, a.own)", "slices.Concat(ips)"}},
+		edits: []edit{{"resources/addresses.go", "slices.Concat(ips, a.own)", "slices.Concat(ips)"}},
 		in:    "resources", test: "TestAddressesOfEtcdURLs", output: `want it blocked as etcd: true`,
 	},
 	{

@@ -156,7 +156,7 @@ func (m mutant) testDir() string { return cmp.Or(m.in, "cluster") }
 // only without a network, so that a mistake in its tests can't reach another machine.
 func (m mutant) breaksEgressGuard() bool {
 	return slices.ContainsFunc(m.edits, func(e edit) bool {
-		return e.file == "resources/internal/egress/guard.go" || e.file == "resources/etcd_addresses.go"
+		return e.file == "resources/internal/egress/guard.go" || e.file == "resources/addresses.go"
 	})
 }
 

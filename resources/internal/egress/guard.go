@@ -39,6 +39,8 @@ type Guard struct {
 	// Store, if not nil, returns the current addresses of drm's own store, which are always refused. A loopback address
 	// stands for all loopback addresses with that port.
 	Store func() []netip.AddrPort
+	// Nodes, if not nil, is like Store for the nodes' APIs. It may omit those with another port.
+	Nodes func(port uint16) []netip.AddrPort
 	// Descriptors is the number of open file descriptors at which resources are refused new connections. The remainder
 	// is reserved for the store and the node's own port. Zero means no limit.
 	Descriptors int
@@ -59,6 +61,8 @@ func (e *BlockedError) Error() string {
 		return text + "; start the node with --egress-allow-loopback to allow it"
 	case metrics.BlockPrivate:
 		return text + "; start the node with --egress-allow-private to allow it"
+	case metrics.BlockNode:
+		return text + "; no flag allows it: to publish events, use the sink event"
 	case metrics.BlockSpec:
 		return text
 	}
@@ -77,6 +81,7 @@ var blockDescriptions = map[string]string{
 	metrics.BlockMetadata:  "a metadata service, where clouds keep their credentials",
 	metrics.BlockPrivate:   "in a private network",
 	metrics.BlockStore:     "that of drm's own etcd",
+	metrics.BlockNode:      "that of a drm node's API",
 	metrics.BlockSpecial:   "reserved (not on the public internet)",
 	metrics.BlockSpec:      "excluded by the resource's own spec (network.allow_cidrs, network.deny_cidrs)",
 }
@@ -163,8 +168,10 @@ func effectiveAddr(addr netip.Addr) netip.Addr {
 func (g *Guard) blockReason(to netip.AddrPort) string {
 	addr := effectiveAddr(to.Addr())
 	switch {
-	case g.isStore(addr, to.Port()):
+	case g.Store != nil && reachesAny(addr, to.Port(), g.Store()):
 		return metrics.BlockStore
+	case g.Nodes != nil && reachesAny(addr, to.Port(), g.Nodes(to.Port())):
+		return metrics.BlockNode
 	case inAnyPrefix(addr, metadata):
 		return metrics.BlockMetadata
 	case addr.IsLinkLocalUnicast():
@@ -179,14 +186,13 @@ func (g *Guard) blockReason(to netip.AddrPort) string {
 	return ""
 }
 
-// isStore reports whether addr and port reach drm's own store.
-func (g *Guard) isStore(addr netip.Addr, port uint16) bool {
-	isMatch := func(s netip.AddrPort) bool {
+// reachesAny reports whether addr and port reach one of servers.
+func reachesAny(addr netip.Addr, port uint16, servers []netip.AddrPort) bool {
+	return slices.ContainsFunc(servers, func(s netip.AddrPort) bool {
 		own := effectiveAddr(s.Addr())
 		local := own.IsLoopback() || own.IsUnspecified()
 		return s.Port() == port && (own == addr || local && (addr.IsLoopback() || addr.IsUnspecified()))
-	}
-	return g.Store != nil && slices.ContainsFunc(g.Store(), isMatch)
+	})
 }
 
 func inAnyPrefix(addr netip.Addr, ranges []netip.Prefix) bool {

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -25,7 +26,7 @@ import (
 )
 
 // expectBlocked checks whether the egress guard refuses each address as etcd's. It opens no socket.
-func expectBlocked(t *testing.T, a *etcdAddresses, want bool, addresses ...string) {
+func expectBlocked(t *testing.T, a *addressSet, want bool, addresses ...string) {
 	t.Helper()
 	egressGuard := &egress.Guard{AllowLoopback: true, AllowPrivate: true, Store: a.current}
 	for _, address := range addresses {
@@ -37,7 +38,7 @@ func expectBlocked(t *testing.T, a *etcdAddresses, want bool, addresses ...strin
 }
 
 // refreshNow runs a refresh to its end, as the first dial does.
-func refreshNow(a *etcdAddresses) {
+func refreshNow(a *addressSet) {
 	a.refreshedAt, a.ready = time.Time{}, nil
 	a.current()
 }
@@ -112,10 +113,15 @@ func (h *hosts) lookUp(ctx context.Context, _, host string) (ips []netip.Addr, e
 }
 
 // addressesOf returns the addresses of urls, on a machine that has 10.9.0.1 and 10.9.0.2.
-func addressesOf(t *testing.T, names *hosts, log *strings.Builder, urls ...string) *etcdAddresses {
+func addressesOf(t *testing.T, names *hosts, log *strings.Builder, urls ...string) *addressSet {
 	a := newEtcdAddresses(nil, slog.New(slog.NewTextHandler(log, nil)))
+	a.listURLs = func(context.Context) ([]string, error) { return urls, nil }
+	return onTestMachine(t, a, names)
+}
+
+func onTestMachine(t *testing.T, a *addressSet, names *hosts) *addressSet {
 	t.Cleanup(a.close)
-	a.listURLs, a.lookUp = func(context.Context) ([]string, error) { return urls, nil }, names.lookUp
+	a.lookUp = names.lookUp
 	a.listInterfaces = func() ([]net.Addr, error) {
 		mask := net.CIDRMask(24, 32)
 		return []net.Addr{&net.IPNet{IP: net.IPv4(10, 9, 0, 1), Mask: mask}, &net.IPNet{IP: net.IPv4(10, 9, 0, 2), Mask: mask}}, nil
@@ -181,4 +187,37 @@ func TestFirstDialWaitsForTheMemberList(t *testing.T) {
 		a.startRefresh()
 		expectBlocked(t, a, true, "10.0.0.1:2380")
 	})
+}
+
+// The guard refuses each node's API from the moment that the node is listed, and looks nothing up for other ports. The
+// test opens no socket.
+func TestNodesAreBlocked(t *testing.T) {
+	hostname, err := os.Hostname()
+	if err != nil {
+		t.Fatal(err)
+	}
+	names := &hosts{}
+	names.Store("drm-2", "10.0.0.2")
+	var apis atomic.Pointer[[]string]
+	apis.Store(&[]string{"127.0.0.1:7376", "drm-2:7002"})
+	a := newNodeAddresses(func() []string { return *apis.Load() }, slog.New(slog.DiscardHandler))
+	onTestMachine(t, a.addressSet, names)
+	dialer := (&egress.Guard{AllowLoopback: true, AllowPrivate: true, Nodes: a.withPort}).Dialer(egress.Network{})
+	expect := func(isBlocked bool, addresses string) {
+		t.Helper()
+		for address := range strings.FieldsSeq(addresses) {
+			if err := dialer.Control("tcp4", address, nil); (err != nil) != isBlocked || isBlocked && !strings.Contains(err.Error(), "use the sink event") {
+				t.Errorf("%s: %v; want it blocked as a node's: %t", address, err, isBlocked)
+			}
+		}
+	}
+	expect(false, "127.0.0.1:8080 10.0.0.2:376 10.0.0.3:7003 127.0.0.1:7004")
+	if n := names.lookups.Load(); n != 0 {
+		t.Errorf("%d lookups for dials to other ports, want none", n)
+	}
+	expect(true, "127.0.0.1:7376 127.0.0.6:7376 [::1]:7376 0.0.0.0:7376 10.9.0.2:7376 10.0.0.2:7002 [::ffff:10.0.0.2]:7002")
+	expect(false, "10.0.0.2:7376 127.0.0.1:7002")
+	apis.Store(&[]string{"127.0.0.1:7376", "10.0.0.3:7003", hostname + ":7004"})
+	expect(true, "10.0.0.3:7003 127.0.0.1:7004 10.9.0.1:7004")
+	expect(false, "10.0.0.2:7002")
 }

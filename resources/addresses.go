@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,9 +26,9 @@ const (
 	lookupTimeout = 2 * time.Second
 )
 
-// etcdAddresses has the addresses that the egress guard blocks: those of the store's endpoints, and of the client and
-// peer URLs in etcd's member list. Only dials refresh them, so an idle node looks nothing up.
-type etcdAddresses struct {
+// addressSet has the addresses of a list of URLs, which the egress guard blocks. Only dials refresh them, so an idle
+// node looks nothing up.
+type addressSet struct {
 	listURLs       func(context.Context) ([]string, error) // after an error, returns the last known URLs
 	lookUp         func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	listInterfaces func() ([]net.Addr, error)
@@ -44,21 +45,28 @@ type etcdAddresses struct {
 	ready       <-chan struct{} // closed when dials no longer wait for the latest refresh
 
 	// Only the running refresh uses these fields.
+	running  sync.Mutex
 	ports    map[string][]uint16     // by host
 	resolved map[string][]netip.Addr // by host; the last successful lookup
 	own      []netip.Addr            // of this machine
 	failing  map[string]bool         // the subjects whose failure has been logged
 }
 
-// newEtcdAddresses returns the addresses of store, which is nil with the in-memory store. Call close after the last
-// dial.
-func newEtcdAddresses(store *lease.Store, log *slog.Logger) *etcdAddresses {
-	a := &etcdAddresses{
+// newAddressSet returns a set without URLs. Call close after the last dial.
+func newAddressSet(log *slog.Logger) *addressSet {
+	a := &addressSet{
 		lookUp: net.DefaultResolver.LookupNetIP, listInterfaces: net.InterfaceAddrs, log: log,
 		resolved: map[string][]netip.Addr{}, failing: map[string]bool{},
 	}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	a.blocked.Store(new([]netip.AddrPort))
+	return a
+}
+
+// newEtcdAddresses returns the addresses of the store's endpoints, and of the client and peer URLs in etcd's member
+// list. store is nil with the in-memory store.
+func newEtcdAddresses(store *lease.Store, log *slog.Logger) *addressSet {
+	a := newAddressSet(log)
 	if store != nil {
 		a.listURLs = func(ctx context.Context) ([]string, error) {
 			listed, err := store.MemberURLs(ctx)
@@ -68,8 +76,48 @@ func newEtcdAddresses(store *lease.Store, log *slog.Logger) *etcdAddresses {
 	return a
 }
 
+// nodeAddresses has the addresses of the nodes' APIs.
+type nodeAddresses struct {
+	*addressSet
+	listAPIs func() []string
+
+	updating sync.Mutex
+	covered  []string // the result of listAPIs at the last update
+}
+
+func newNodeAddresses(listAPIs func() []string, log *slog.Logger) *nodeAddresses {
+	a := &nodeAddresses{addressSet: newAddressSet(log), listAPIs: listAPIs}
+	hostname, _ := os.Hostname() // a node on all addresses advertises it, although it may not resolve
+	a.listURLs = func(context.Context) (urls []string, _ error) {
+		for _, api := range listAPIs() {
+			if port, isHere := strings.CutPrefix(api, hostname+":"); isHere {
+				api = "127.0.0.1:" + port
+			}
+			urls = append(urls, api)
+		}
+		return urls, nil
+	}
+	return a
+}
+
+// withPort returns the addresses to block for a dial to port. Nearly all dials have no node's port, and cause no
+// lookup. The others wait until the addresses of a node that has just joined are known.
+func (a *nodeAddresses) withPort(port uint16) []netip.AddrPort {
+	apis, suffix := a.listAPIs(), ":"+strconv.Itoa(int(port))
+	if !slices.ContainsFunc(apis, func(api string) bool { return strings.HasSuffix(api, suffix) }) {
+		return nil
+	}
+	a.updating.Lock()
+	if !slices.Equal(apis, a.covered) {
+		a.refresh(a.ctx)
+		a.covered = apis
+	}
+	a.updating.Unlock()
+	return a.current()
+}
+
 // close cancels a running refresh and waits for it.
-func (a *etcdAddresses) close() {
+func (a *addressSet) close() {
 	a.mu.Lock()
 	a.cancel()
 	a.mu.Unlock()
@@ -77,7 +125,7 @@ func (a *etcdAddresses) close() {
 }
 
 // current returns the addresses to block. It waits for the whole first refresh, and up to refreshWait for later ones.
-func (a *etcdAddresses) current() []netip.AddrPort {
+func (a *addressSet) current() []netip.AddrPort {
 	if ready := a.startRefresh(); ready != nil {
 		<-ready
 	}
@@ -85,7 +133,7 @@ func (a *etcdAddresses) current() []netip.AddrPort {
 }
 
 // startRefresh starts a refresh in the background if one is due. It returns a.ready, which is nil before the first.
-func (a *etcdAddresses) startRefresh() <-chan struct{} {
+func (a *addressSet) startRefresh() <-chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.listURLs == nil || a.refreshing || time.Since(a.refreshedAt) < addressMaxAge || a.ctx.Err() != nil {
@@ -108,7 +156,9 @@ func (a *etcdAddresses) startRefresh() <-chan struct{} {
 
 // refresh lists the URLs and resolves their hosts concurrently. It publishes each result as it arrives, so that a slow
 // name delays no other. A step that fails keeps its previous result.
-func (a *etcdAddresses) refresh(ctx context.Context) {
+func (a *addressSet) refresh(ctx context.Context) {
+	a.running.Lock()
+	defer a.running.Unlock()
 	urls, err := a.listURLs(ctx)
 	a.logFirstFailure("the member list", err)
 	a.ports = groupPortsByHost(urls)
@@ -139,7 +189,7 @@ func (a *etcdAddresses) refresh(ctx context.Context) {
 }
 
 // readOwnAddresses updates a.own from the machine's network interfaces.
-func (a *etcdAddresses) readOwnAddresses() {
+func (a *addressSet) readOwnAddresses() {
 	all, err := a.listInterfaces()
 	if a.logFirstFailure("this machine's addresses", err); err != nil {
 		return
@@ -152,9 +202,9 @@ func (a *etcdAddresses) readOwnAddresses() {
 	}
 }
 
-// publish computes the addresses to block. A member on this machine may listen on all of the machine's addresses. One
+// publish computes the addresses to block. A server on this machine may listen on all of the machine's addresses. One
 // that advertises 0.0.0.0 may be on any of the known hosts.
-func (a *etcdAddresses) publish() {
+func (a *addressSet) publish() {
 	isUnspecified := func(ip netip.Addr) bool { return ip.Unmap().IsUnspecified() }
 	isLocal := func(ip netip.Addr) bool {
 		return ip.IsLoopback() || isUnspecified(ip) || slices.Contains(a.own, ip.Unmap().WithZone(""))
@@ -178,12 +228,12 @@ func (a *etcdAddresses) publish() {
 }
 
 // logFirstFailure logs err, unless it is nil or the previous lookup of subject has failed too.
-func (a *etcdAddresses) logFirstFailure(subject string, err error) {
+func (a *addressSet) logFirstFailure(subject string, err error) {
 	if err == nil {
 		delete(a.failing, subject)
 	} else if !a.failing[subject] && a.ctx.Err() == nil {
 		a.failing[subject] = true
-		a.log.Warn("the egress guard can't look up some of etcd's addresses, and blocks those that it knows", "lookup", subject, "err", err)
+		a.log.Warn("the egress guard can't look up some addresses of etcd or of nodes, and blocks those that it knows", "lookup", subject, "err", err)
 	}
 }
 
