@@ -73,7 +73,7 @@ func TestDeepDataStaysSmall(t *testing.T) {
 	if err := s.PutAll(s.ctx, stored); err != nil {
 		t.Fatal(err)
 	}
-	s.start("a --access-file=" + writeTempFile(t, "access", "anonymous read\nbackend read,publish "+backendToken))
+	s.start("a --access-file=" + writeTempFile(t, "access", "anonymous read\nbackend read,publish,put "+backendToken))
 	capMemory(t, s.Nodes()[0].Worker.PID, 512<<20)
 
 	check := func(what string, ok bool, output, want string) {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
@@ -200,10 +201,12 @@ func (c *campaign) startFleet() {
 		c.must(err)
 		c.clocks = append(c.clocks, clock)
 	}
+	access := filepath.Join(c.dir, "access") // a node in a namespace has no local clients
+	c.must(os.WriteFile(access, []byte("anonymous read\nnodes operate token-of-the-nodes\n"), 0o600))
 	var err error
 	c.fleet, err = fleet.New(fleet.Config{
 		Program: c.program, Dir: c.dir, Client: c.clients[0], Prefix: "/drm/", Endpoints: c.etcd.Endpoints(),
-		Flags:   []string{"--ttl=" + c.ttl.String(), "--log-format=json", "--egress-allow-private"},
+		Flags:   []string{"--ttl=" + c.ttl.String(), "--log-format=json", "--egress-allow-private", "--access-file=" + access},
 		Prepare: c.prepareNode,
 	})
 	c.must(err)

@@ -1,7 +1,9 @@
 package library_test
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -15,13 +17,21 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
+// newLocalRequest returns a GET as a server gets it from a client on its machine.
+func newLocalRequest(ctx context.Context, path string) *http.Request {
+	ctx = context.WithValue(ctx, http.LocalAddrContextKey, &net.TCPAddr{IP: net.IPv6loopback})
+	request := httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+path, nil)
+	request.RemoteAddr = "[::1]:1234"
+	return request
+}
+
 // awaitResponse repeats a GET until the response has the status and satisfies matches.
 func awaitResponse(t *testing.T, handler http.Handler, path string, status int, matches func(body string) bool) {
 	t.Helper()
 	ctx := timeoutContext(t)
 	wait.UntilState(t, fmt.Sprintf("GET %s returns %d and the expected body", path, status), func() (bool, string) {
 		answer := httptest.NewRecorder()
-		handler.ServeHTTP(answer, httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+path, nil))
+		handler.ServeHTTP(answer, newLocalRequest(ctx, path))
 		return answer.Code == status && matches(answer.Body.String()), fmt.Sprint(answer.Code, "\n", answer.Body)
 	})
 }

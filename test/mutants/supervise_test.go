@@ -29,7 +29,7 @@ var superviseMutants = []mutant{
 	},
 	{
 		rule: "A crash holds a resource back only from the version that crashed.", broken: "a holder drops the versions",
-		edits: []edit{{"cluster/status.go", "s.refusedBy, s.crashed}", "s.refusedBy, nil}"}},
+		edits: []edit{{"cluster/status.go", "s.refusedBy, s.crashed, s.LastLine}", "s.refusedBy, nil, s.LastLine}"}},
 		in:    "internal/node/crash", test: "TestHoldBelongsToTheVersionThatCrashed", output: `want v1 to run`,
 	},
 	{
