@@ -22,7 +22,7 @@ import (
 	"github.com/drm-cluster/drm/kinds"
 )
 
-// A program has the same access settings as drm run: API permissions, TLS, and the directories for secret files.
+// A program has the same access settings as drm run: API permissions, TLS, and the files and variables that specs may read.
 func TestAccessAndSecretDirs(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 	defer cancel()
@@ -39,8 +39,9 @@ func TestAccessAndSecretDirs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	kinds.Add(node, kinds.Options{AllowLoopback: true, SecretDirs: []string{dir}})
-	defer specs.AllowFiles() // the restriction is process-wide
+	kinds.Add(node, kinds.Options{AllowLoopback: true, SecretDirs: []string{dir}, SecretEnv: []string{"FEED_*"}})
+	defer specs.AllowFiles() // both are process-wide
+	defer specs.AllowVariables()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -75,60 +76,20 @@ func TestAccessAndSecretDirs(t *testing.T) {
 		}
 	}
 
-	for file, want := range map[string]string{filepath.Join(elsewhere, "ca.crt"): "--secret-dir", access.KeyFile: "own"} {
-		spec := map[string]any{"url": "wss://127.0.0.1:1/", "headers": map[string]any{"X-Key": map[string]string{"from_file": file}}}
+	for want, secret := range map[string]map[string]string{
+		"--secret-dir": {"from_file": filepath.Join(elsewhere, "ca.crt")}, "own files": {"from_file": access.KeyFile},
+		"add PATH to --secret-env": {"from_env": "PATH"}, "FEED_UNSET is not set": {"from_env": "FEED_UNSET"},
+	} {
+		spec := map[string]any{"url": "wss://127.0.0.1:1/", "headers": map[string]any{"X-Key": secret}}
 		if err := node.Put(ctx, "websocket", "r", spec); err != nil {
 			t.Fatal(err)
 		}
 		for reason := ""; !strings.Contains(reason, want); {
 			list, err := node.List(ctx, "websocket")
 			if err != nil {
-				t.Fatalf("a spec that names %s has the reason %q, want %q: %v", file, reason, want, err)
+				t.Fatalf("a spec that names %s has the reason %q, want %q: %v", secret, reason, want, err)
 			}
 			reason = list[0].Reason
 		}
 	}
-}
-
-// Before a resource runs, the node logs which files its spec reads.
-func TestFilesOfASpecAreLogged(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
-	defer cancel()
-	running, leave := context.WithCancel(ctx)
-	specs.AllowFiles() // forgets the directories that other tests have logged
-	log := logWatcher{text: "a spec reads files on this node", found: leave}
-	node, err := drm.Open(ctx, drm.Options{Prefix: "/files/", Log: slog.New(log)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer node.Close()
-	kinds.Add(node, kinds.Options{AllowLoopback: true})
-	spec := map[string]any{"url": "wss://127.0.0.1:1/", "tls": map[string]string{"ca_file": "/there/is/none"}}
-	if err := node.Put(ctx, "websocket", "r", spec); err != nil {
-		t.Fatal(err)
-	}
-	if err := node.Run(running); err != nil {
-		t.Fatal(err)
-	}
-	if ctx.Err() != nil {
-		t.Error("the log names no files")
-	}
-}
-
-// logWatcher is a log handler that calls found when a given message is logged.
-type logWatcher struct {
-	slog.Handler
-	text  string
-	found func()
-}
-
-func (logWatcher) Enabled(context.Context, slog.Level) bool { return true }
-func (s logWatcher) WithAttrs([]slog.Attr) slog.Handler     { return s }
-func (s logWatcher) WithGroup(string) slog.Handler          { return s }
-
-func (s logWatcher) Handle(_ context.Context, r slog.Record) error {
-	if strings.Contains(r.Message, s.text) {
-		s.found()
-	}
-	return nil
 }

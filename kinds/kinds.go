@@ -59,9 +59,11 @@ type Options struct {
 	AllowPrivate, AllowLoopback bool
 	// SinkDir is the directory below which sinks of type file may write. If it is empty, file sinks are refused.
 	SinkDir string
-	// SecretDirs restricts the secret, certificate and key files that specs may name to these directories. If it is
-	// empty, there is no restriction. The setting is process-wide: it applies to all nodes of the process.
+	// SecretDirs are the directories below which specs may read secrets, certificates and keys. SecretEnv has the
+	// variables that they may read, by name or by a pattern of path.Match, such as FEED_*; Add panics if one is
+	// malformed. By default, specs read neither. Both settings apply to all nodes of the process.
 	SecretDirs []string
+	SecretEnv  []string
 	// MaxBacklog is how many events of a topic may wait for its fastest webhook. Beyond that, Node.Publish, the HTTP
 	// API and topic sinks apply backpressure and accept no more events. With 0, only the budget of trim/topics limits
 	// a topic.
@@ -75,7 +77,7 @@ type Options struct {
 func Add(n *drm.Node, o Options) {
 	inner := resources.Options{
 		Stdout: o.Stdout, AllowPrivate: o.AllowPrivate, AllowLoopback: o.AllowLoopback, SinkDir: o.SinkDir, SecretDirs: o.SecretDirs,
-		MaxBacklog: o.MaxBacklog, ResourceMetrics: o.ResourceMetrics,
+		SecretEnv: o.SecretEnv, MaxBacklog: o.MaxBacklog, ResourceMetrics: o.ResourceMetrics,
 	}
 	if o.Receive != nil {
 		inner.Receive = func(ctx context.Context, m resources.Message) error { return o.Receive(ctx, Message(m)) }

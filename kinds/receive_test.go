@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -120,4 +121,22 @@ func TestReceiveBesideANodeWithout(t *testing.T) {
 			t.Fatalf("Receive got %d of %d feeds", len(got), feeds)
 		}
 	}
+}
+
+// logWatcher is a log handler that calls found when a given message is logged.
+type logWatcher struct {
+	slog.Handler
+	text  string
+	found func()
+}
+
+func (logWatcher) Enabled(context.Context, slog.Level) bool { return true }
+func (s logWatcher) WithAttrs([]slog.Attr) slog.Handler     { return s }
+func (s logWatcher) WithGroup(string) slog.Handler          { return s }
+
+func (s logWatcher) Handle(_ context.Context, r slog.Record) error {
+	if strings.Contains(r.Message, s.text) {
+		s.found()
+	}
+	return nil
 }

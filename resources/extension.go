@@ -42,7 +42,7 @@ type Options struct {
 	Stdout                      io.Writer
 	AllowPrivate, AllowLoopback bool
 	SinkDir                     string
-	SecretDirs                  []string
+	SecretDirs, SecretEnv       []string
 	MaxBacklog                  int
 	ResourceMetrics             []string
 }
@@ -51,6 +51,9 @@ type Options struct {
 func Add(n *node.Node, o Options) {
 	if err := metrics.CheckResourcePatterns(o.ResourceMetrics); err != nil {
 		panic("drm: add kinds: ResourceMetrics: " + err.Error())
+	}
+	if err := specs.CheckVariablePatterns(o.SecretEnv); err != nil {
+		panic("drm: add kinds: SecretEnv: " + err.Error())
 	}
 	if o.Receive != nil && o.ReceiveBatch != nil {
 		panic("drm: add kinds: Receive and ReceiveBatch are both set; set only one")
@@ -66,6 +69,9 @@ func (o Options) newExtension(env node.Env) node.Extension {
 	specs.KeepFiles(env.OwnFiles...)
 	if len(o.SecretDirs) > 0 {
 		specs.AllowFiles(o.SecretDirs...)
+	}
+	if len(o.SecretEnv) > 0 {
+		specs.AllowVariables(o.SecretEnv...)
 	}
 	var ext node.Extension
 	var backlogs func() map[string]int
@@ -106,7 +112,6 @@ func (o Options) newExtension(env node.Env) node.Extension {
 	ext.Observers, ext.Certificates = append(ext.Observers, trackStop), readCertificates
 	ext.BeforeRun = func(c cluster.Claim) {
 		if all[c.Key.Kind] != nil {
-			specs.TellFiles(c, e.log)
 			trackRun(c)
 		}
 	}

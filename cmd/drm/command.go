@@ -218,7 +218,7 @@ func newWork(p process) *cobra.Command {
 	f.Lookup("node").Usage = "unique node ID; keep it stable across restarts (default: HOST-KIND)"
 	f.Lookup("capacity").Usage = "maximum total weight of the resources on this node (default 500)"
 	f.Lookup(drainTimeoutFlag).Usage = "timeout for hand-offs at shutdown; commands that are still running then get their --grace"
-	for _, name := range []string{"max-backlog", "sink-dir", "resource-metrics", "secret-dir", "egress-allow-private", "egress-allow-loopback"} {
+	for _, name := range []string{"max-backlog", "sink-dir", "resource-metrics", "secret-dir", "secret-env", "egress-allow-private", "egress-allow-loopback"} {
 		_ = f.MarkHidden(name) // these flags affect only the built-in kinds
 	}
 	return cmd

@@ -17,8 +17,8 @@ func newDev(p process) *cobra.Command {
 		Use:   "dev",
 		Short: "Run a local cluster with an embedded etcd",
 		Long: "Run a cluster on this machine, with an embedded etcd. Each node is a separate process, which you can\n" +
-			"kill to watch failover. Resources may connect to loopback addresses. DRM_ and ETCDCTL_ variables are\n" +
-			"not passed to the nodes. Not for production.",
+			"kill to watch failover. Specs may connect to loopback addresses, and read your files and variables.\n" +
+			"DRM_ and ETCDCTL_ variables are not passed to the nodes. Not for production.",
 		Example: "  drm dev --demo",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {

@@ -165,7 +165,7 @@ func suggestFlag(cmd *cobra.Command, err error) error {
 // flagGroups lists the groups that follow a command's own flags in its help. A command has a group if it has the
 // group's first flag.
 var flagGroups = []struct{ title, flags string }{
-	{"the built-in kinds", "egress-allow-private egress-allow-loopback secret-dir sink-dir max-backlog resource-metrics"},
+	{"the built-in kinds", "egress-allow-private egress-allow-loopback secret-dir secret-env sink-dir max-backlog resource-metrics"},
 	{"serving HTTP", "metrics-listen listen advertise allow-host access-file read-only listen-cert listen-key listen-client-ca node-cacert environment debug-listen"},
 	{"connecting to nodes", "token token-file node-cacert node-cert node-key"},
 	{"connecting to etcd", "endpoints prefix cacert cert key user password insecure-skip-tls-verify wait-for-etcd env-file"},

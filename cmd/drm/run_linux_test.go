@@ -174,7 +174,7 @@ func TestReloadKeepsTheNewKey(t *testing.T) {
 		}
 	}
 	use("node")
-	cmd := runNode(etcd, "--cacert", a.Cert("ca"), "--env-file", file, "--egress-allow-loopback")
+	cmd := runNode(etcd, "--cacert", a.Cert("ca"), "--env-file", file, "--egress-allow-loopback", "--secret-dir", "/")
 	reloads, kept := 0, false
 	followLog(t, cmd, func(line map[string]any) {
 		switch {

@@ -14,6 +14,7 @@ import (
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/node/page"
 	"github.com/drm-cluster/drm/internal/node/server"
+	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/metrics"
 )
 
@@ -54,7 +55,7 @@ type settings struct {
 	maxBacklog           int
 	egressPrivate        bool
 	sinkDir              string
-	secretDir            listFlag
+	secretDir, secretEnv listFlag
 	resourceMetrics      listFlag
 	egressLoopback       bool
 	logFormat, logLevel  string
@@ -102,7 +103,8 @@ func (s *settings) defineFlags(f *pflag.FlagSet) {
 	f.IntVar(&s.maxBacklog, "max-backlog", defaultBacklog, "backlog of a topic's fastest webhook, in events, at which publishing over HTTP returns 429; 0 for no limit but the budget of trim/topics")
 	f.StringVar(&s.sinkDir, "sink-dir", "", "directory under which file sinks may write; if empty, file sinks are disabled")
 	f.Var(&s.resourceMetrics, "resource-metrics", "resources to export per-resource metrics for, such as websocket/trades,redis/prod-*; at most 1,000 per node (default: none)")
-	f.Var(&s.secretDir, "secret-dir", "comma-separated directories from which specs may read secrets, certificates and keys (default: any directory)")
+	f.Var(&s.secretDir, "secret-dir", "comma-separated directories from which specs may read secrets, certificates and keys (default: none)")
+	f.Var(&s.secretEnv, "secret-env", "comma-separated variables that specs may read, by name or by a pattern such as FEED_* (default: none)")
 	f.BoolVar(&s.egressPrivate, "egress-allow-private", false, "allow resources to connect to private networks")
 	f.BoolVar(&s.egressLoopback, "egress-allow-loopback", false, "allow resources to connect to loopback addresses")
 
@@ -174,6 +176,9 @@ func (s *settings) complete() (err error) {
 	}
 	if err := metrics.CheckResourcePatterns(s.resourceMetrics); err != nil {
 		return fmt.Errorf("--resource-metrics: %w", err)
+	}
+	if err := specs.CheckVariablePatterns(s.secretEnv); err != nil {
+		return fmt.Errorf("--secret-env: %w", err)
 	}
 	if _, err := page.ParseEnvironment(s.environment); err != nil {
 		return fmt.Errorf("--%w", err)

@@ -14,6 +14,7 @@ import (
 	"github.com/drm-cluster/drm/cmd/drm/internal/specfile"
 	"github.com/drm-cluster/drm/cmd/drm/internal/terminal"
 	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -47,6 +48,7 @@ func (p process) trySamples(ctx context.Context, reader *specfile.Reader, result
 		}
 		in.Samples = append(in.Samples, content)
 	}
+	specs.AllowAll() // a sample sends nothing, and reads secrets only to mask them
 	steps, err := resources.TrySample(ctx, in)
 	if err != nil {
 		return withExitCode(exitUsage, err)

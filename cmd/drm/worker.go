@@ -106,7 +106,7 @@ func (w *worker) openForKinds(stdout io.Writer) error {
 	w.member.AddListener(w.debugListen) // a heap profile has secrets
 	kinds.Add((*drm.Node)(w.member), kinds.Options{
 		Stdout: stdout, AllowPrivate: w.egressPrivate, AllowLoopback: w.egressLoopback,
-		SinkDir: w.sinkDir, SecretDirs: w.secretDir, MaxBacklog: w.maxBacklog, ResourceMetrics: w.resourceMetrics,
+		SinkDir: w.sinkDir, SecretDirs: w.secretDir, SecretEnv: w.secretEnv, MaxBacklog: w.maxBacklog, ResourceMetrics: w.resourceMetrics,
 	})
 	return nil
 }

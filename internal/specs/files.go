@@ -2,54 +2,20 @@ package specs
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/base/scan"
 )
-
-// filePolicy restricts the files that specs can name: secrets, certificates, keys and CAs. The author of a spec can
-// send a file's contents anywhere, so no spec may read the node's own files. The policy is global because file access
-// is a property of the process.
-var filePolicy fileRules
-
-type fileRules struct {
-	mu          sync.RWMutex
-	protected   []string
-	allowedDirs []string // empty allows any directory
-	loggedDirs  []string // see TellFiles
-}
-
-// KeepFiles protects files of this process, such as its client key for the store. No spec can read them under any name.
-// Files from earlier calls stay protected.
-func KeepFiles(paths ...string) {
-	filePolicy.mu.Lock()
-	defer filePolicy.mu.Unlock()
-	for _, path := range paths {
-		if path != "" && !slices.Contains(filePolicy.protected, path) {
-			filePolicy.protected = append(filePolicy.protected, path)
-		}
-	}
-}
-
-// AllowFiles restricts the files that specs can read to the given directories and their subdirectories. It replaces the
-// previous list. Without arguments it allows any directory.
-func AllowFiles(dirs ...string) {
-	filePolicy.mu.Lock()
-	defer filePolicy.mu.Unlock()
-	filePolicy.allowedDirs, filePolicy.loggedDirs = dirs, nil
-}
 
 // pseudoDirs are the directories that expose the system, its processes with their environments, and its devices.
 var pseudoDirs = []string{"/proc", "/sys", "/dev"}
@@ -75,20 +41,17 @@ func ReadFile(path string, maxBytes int) ([]byte, error) {
 	return b, err
 }
 
-// readChecked resolves symbolic links in path, checks the target against filePolicy, and reads it.
+// readChecked resolves symbolic links in path, checks the target against the policy, and reads it.
 func readChecked(path string, maxBytes int) ([]byte, error) {
 	if err := CheckFileName(path); err != nil {
 		return nil, fmt.Errorf("the spec %w", err)
 	}
-	resolved, err := filepath.EvalSymlinks(path)
-	if err != nil {
-		return nil, err
-	}
-	if resolved, err = filepath.Abs(resolved); err != nil {
+	resolved, missing := resolvePath(path)
+	if err := cmp.Or(policy.checkDir(path, resolved), missing); err != nil { // outside, not even existence shows
 		return nil, err
 	}
 	path = mask.File(path)
-	if err := filePolicy.checkPath(path, resolved); err != nil {
+	if err := checkPath(path, resolved); err != nil {
 		return nil, err
 	}
 	// Do not block on a FIFO, and do not follow a symbolic link that has replaced the file since the check.
@@ -97,7 +60,7 @@ func readChecked(path string, maxBytes int) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	if err := filePolicy.checkOpenFile(path, f); err != nil {
+	if err := checkOpenFile(path, f); err != nil {
 		return nil, err
 	}
 	text, err := io.ReadAll(io.LimitReader(f, int64(maxBytes)+1))
@@ -107,9 +70,20 @@ func readChecked(path string, maxBytes int) ([]byte, error) {
 	return text, err
 }
 
-// checkPath returns an error unless resolved, the absolute path without symbolic links, is a regular file in an allowed
-// directory. path is the name to show in errors.
-func (r *fileRules) checkPath(path, resolved string) error {
+// resolvePath returns the absolute path without symbolic links. After an error, it has resolved as much as exists.
+func resolvePath(path string) (string, error) {
+	resolved, err := filepath.EvalSymlinks(path)
+	if dir := filepath.Dir(path); err != nil && dir != path {
+		resolved, _ = resolvePath(dir)
+		return filepath.Join(resolved, filepath.Base(path)), err
+	}
+	resolved, absErr := filepath.Abs(resolved)
+	return resolved, cmp.Or(err, absErr)
+}
+
+// checkPath returns an error unless resolved, the result of resolvePath, is a regular file. path is the name to show in
+// errors.
+func checkPath(path, resolved string) error {
 	if err := CheckFileName(resolved); err != nil {
 		return fmt.Errorf("%s resolves to another path: the spec %w", path, err)
 	}
@@ -120,24 +94,12 @@ func (r *fileRules) checkPath(path, resolved string) error {
 	if !info.Mode().IsRegular() { // merely opening a device can have side effects
 		return fmt.Errorf("%s is not a regular file", path)
 	}
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	if len(r.allowedDirs) > 0 && !slices.ContainsFunc(r.allowedDirs, func(dir string) bool {
-		dir, err := filepath.EvalSymlinks(dir)
-		if err == nil {
-			dir, err = filepath.Abs(dir)
-		}
-		return err == nil && isInDir(dir, resolved)
-	}) {
-		return fmt.Errorf("%s is outside %s, where this node allows specs to read files (--secret-dir)",
-			path, strings.Join(r.allowedDirs, " or "))
-	}
 	return nil
 }
 
 // checkOpenFile returns an error if f is a system file or a protected file. It checks the file's identity, because hard
 // links and mounts can give a file many names.
-func (r *fileRules) checkOpenFile(path string, f *os.File) error {
+func checkOpenFile(path string, f *os.File) error {
 	info, err := f.Stat()
 	if err != nil {
 		return err
@@ -145,53 +107,15 @@ func (r *fileRules) checkOpenFile(path string, f *os.File) error {
 	if !info.Mode().IsRegular() || isOnPseudoFS(f) {
 		return fmt.Errorf("%s is a system file, which no spec may read", path)
 	}
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	for _, name := range r.protected {
-		if protectedInfo, err := os.Stat(name); err == nil && os.SameFile(protectedInfo, info) {
-			return fmt.Errorf("%s is one of this node's own files, which no spec may read", path)
-		}
+	if policy.isProtected(info) {
+		return fmt.Errorf("%s is one of this node's own files, which no spec may read", path)
 	}
 	return nil
 }
 
 // isInDir reports whether the clean path is dir or is inside dir.
 func isInDir(dir, path string) bool {
-	return path == dir || strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
-}
-
-// TellFiles logs a warning with the files that the claimed resource will read, unless AllowFiles has restricted the
-// directories. The warning shows an operator what such a restriction would affect, so the process logs it only for the
-// first spec that names a directory.
-func TellFiles(c cluster.Claim, log *slog.Logger) {
-	if !filePolicy.isUnrestricted() {
-		return
-	}
-	if named := FilesInSpec(c.Spec, "from_file", "ca_file", "cert_file", "key_file"); filePolicy.recordDirs(named) {
-		log.Warn("a spec reads files on this node; restrict the allowed directories with --secret-dir",
-			"kind", c.Key.Kind, "resource", c.Key.ID, "files", mask.File(strings.Join(named, ", ")))
-	}
-}
-
-func (r *fileRules) isUnrestricted() bool {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return len(r.allowedDirs) == 0
-}
-
-// maxLoggedDirs limits the warnings of TellFiles, because each account may have a directory of its own.
-const maxLoggedDirs = 20
-
-// recordDirs adds the directories of files to r.loggedDirs, and reports whether it has added any.
-func (r *fileRules) recordDirs(files []string) (added bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, file := range files {
-		if dir := filepath.Dir(file); len(r.loggedDirs) < maxLoggedDirs && !slices.Contains(r.loggedDirs, dir) {
-			r.loggedDirs, added = append(r.loggedDirs, dir), true
-		}
-	}
-	return added
+	return path == dir || strings.HasPrefix(filepath.ToSlash(path), strings.TrimSuffix(filepath.ToSlash(dir), "/")+"/")
 }
 
 // FilesInSpec returns the sorted paths of the files that spec names in the given fields, at any depth. It is called on

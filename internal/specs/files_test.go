@@ -2,26 +2,26 @@ package specs
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
-	"log/slog"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
-
-	"github.com/drm-cluster/drm/cluster"
 )
 
-// resetFilePolicy restores the global file policy when the test ends.
-func resetFilePolicy(t *testing.T) {
+// resetPolicy gives the global policy its default, also when the test ends.
+func resetPolicy(t *testing.T) {
 	t.Helper()
-	AllowFiles()
-	t.Cleanup(func() {
-		filePolicy.mu.Lock()
-		defer filePolicy.mu.Unlock()
-		filePolicy.protected, filePolicy.allowedDirs = nil, nil
-	})
+	reset := func() {
+		policy.mu.Lock()
+		defer policy.mu.Unlock()
+		policy.protected, policy.dirs, policy.variables = nil, nil, nil
+	}
+	reset()
+	t.Cleanup(reset)
 }
 
 func writeFile(t *testing.T, path, text string) {
@@ -45,7 +45,8 @@ func must(t *testing.T, errs ...error) {
 
 // A spec cannot read protected files or system files under any name.
 func TestSpecsGetNoneOfTheNodesFiles(t *testing.T) {
-	resetFilePolicy(t)
+	resetPolicy(t)
+	AllowAll()
 	t.Setenv("DRM_PASSWORD", "hush")
 	dir := t.TempDir()
 	own := filepath.Join(dir, "etc", "drm.env")
@@ -89,7 +90,7 @@ func TestFilesOfTheSystemAreRefusedInSpecs(t *testing.T) {
 
 // With allowed directories, files and the targets of symbolic links must be inside them.
 func TestFilesMustBeInASecretDir(t *testing.T) {
-	resetFilePolicy(t)
+	resetPolicy(t)
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
 	// The Kubernetes layout: a link to a link into a directory that is replaced atomically.
@@ -114,35 +115,53 @@ func TestFilesMustBeInASecretDir(t *testing.T) {
 	}
 }
 
-// While directories are unrestricted, the files that a resource reads are logged.
-func TestUnrestrictedFilesAreLogged(t *testing.T) {
-	resetFilePolicy(t)
-	var log strings.Builder
-	logger := slog.New(slog.NewTextHandler(&log, nil))
-	claim := cluster.Claim{Key: cluster.Key{Kind: "redis", ID: "r"}, Spec: []byte(`{"tls": {"ca_file": "/ca"}, "sinks": [{"auth": {"from_file": "/t"}}], "from_file": 1}`)}
-	TellFiles(claim, logger)
-	if !strings.Contains(log.String(), `kind=redis resource=r files="/ca, /t"`) {
-		t.Errorf("told: %s", log.String())
-	}
-	logged := log.Len()
-	TellFiles(cluster.Claim{Spec: []byte(`{"url": "x"}`)}, logger)
-	TellFiles(claim, logger)
-	TellFiles(cluster.Claim{Spec: []byte(`{"from_file": "/in-the-same-directory"}`)}, logger)
-	AllowFiles("/run/secrets")
-	TellFiles(claim, logger)
-	if log.Len() != logged {
-		t.Errorf("logged an unexpected file: %s", log.String()[logged:])
+// By default a spec reads no file, and learns nothing about one. What the error says to add is enough.
+func TestRefusedFileNamesTheDirectoryToAdd(t *testing.T) {
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	at := func(name string) string { return filepath.Join(dir, name) }
+	writeFile(t, at("volume/..2026_12/token"), "feed")
+	writeFile(t, at("home/.pgpass"), "feed")
+	must(t, err, os.Symlink("..2026_12/token", at("volume/token")), os.Symlink(at("home/.pgpass"), at("volume/out")))
+	t.Chdir(at("home"))
+	for file, add := range map[string]string{
+		at("home/.pgpass"): at("home"), at("volume/token"): at("volume"), at("volume/out"): at("home"), ".pgpass": ".",
+		at("home/missing"): at("home"), at("missing/token"): at("missing"),
+	} {
+		resetPolicy(t)
+		AllowFiles("") // as from an unset variable
+		want := fmt.Sprintf("read secret: specs may not read %s on this node; add %s to --secret-dir (in Go, SecretDirs)", file, add)
+		if text, err := (Secret{file: file}).Read(); text != "" || fmt.Sprint(err) != want {
+			t.Errorf("%s by default: got %q and %v, want %s", file, text, err, want)
+		}
+		AllowFiles(add)
+		text, err := (Secret{file: file}).Read()
+		if isMissing := strings.Contains(file, "missing"); isMissing != errors.Is(err, fs.ErrNotExist) || !isMissing && text != "feed" {
+			t.Errorf("%s with --secret-dir %s: got %q and %v", file, add, text, err)
+		}
 	}
 }
 
-// Accounts that have a directory each don't fill the log.
-func TestLoggedDirectoriesAreLimited(t *testing.T) {
-	resetFilePolicy(t)
-	var log strings.Builder
-	for i := range 1000 {
-		TellFiles(cluster.Claim{Spec: fmt.Appendf(nil, `{"from_file": "/%d/token"}`, i)}, slog.New(slog.NewTextHandler(&log, nil)))
+func TestVariablesMustBeListed(t *testing.T) {
+	resetPolicy(t)
+	names := []string{"DATABASE_URL", "FEED_KEY", "FEED_", "MY_FEED_KEY", "CLIENT_SECRET", "CLIENT_SECRET_2"}
+	for _, name := range names {
+		t.Setenv(name, "hush")
 	}
-	if got := strings.Count(log.String(), "\n"); got != maxLoggedDirs {
-		t.Errorf("want %d warnings, got %d", maxLoggedDirs, got)
+	for patterns, want := range map[string]string{"": "", "FEED_* CLIENT_SECRET": "FEED_KEY FEED_ CLIENT_SECRET", "*": strings.Join(names, " ")} {
+		AllowVariables(strings.Fields(patterns)...)
+		var read []string
+		for _, name := range names {
+			if text, err := (Secret{env: name}).Read(); text != "" {
+				read = append(read, name)
+			} else if !strings.Contains(fmt.Sprint(err), "add "+name+" to --secret-env") {
+				t.Errorf("%s with %q: got %v, want the flag and the name to add", name, patterns, err)
+			}
+		}
+		if got := strings.Join(read, " "); got != want {
+			t.Errorf("with %q, specs read %q; want %q", patterns, got, want)
+		}
+	}
+	if err := CheckVariablePatterns([]string{"FEED_*", "KEY_[0-9"}); !strings.Contains(fmt.Sprint(err), "KEY_[0-9") {
+		t.Errorf("got %v, want an error about the malformed pattern", err)
 	}
 }

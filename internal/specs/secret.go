@@ -75,6 +75,9 @@ func isReservedEnv(env string) bool {
 func (s Secret) Read() (string, error) {
 	switch {
 	case s.env != "":
+		if err := policy.checkVariable(s.env); err != nil {
+			return "", fmt.Errorf("read secret: %w", err)
+		}
 		v, ok := os.LookupEnv(s.env)
 		if !ok {
 			return "", fmt.Errorf("read secret: variable %s is not set on this node; set it in the environment of the process, not in an --env-file", mask.Text(s.env))

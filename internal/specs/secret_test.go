@@ -28,6 +28,8 @@ func TestSecretsAreNotPrinted(t *testing.T) {
 
 // References are resolved on every use, so a rotated secret takes effect immediately.
 func TestSecretsAreReadAtEachUse(t *testing.T) {
+	resetPolicy(t)
+	AllowAll()
 	path := filepath.Join(t.TempDir(), "token")
 	var file, env Secret
 	if err := json.Unmarshal(fmt.Appendf(nil, `{"from_file": %q}`, path), &file); err != nil {
@@ -64,6 +66,8 @@ func TestSecretsAreReadAtEachUse(t *testing.T) {
 
 // A secret file may be UTF-8, UTF-16 with a byte order mark, or binary. Empty files and other UTF-16 are errors.
 func TestSecretFilesAsSaved(t *testing.T) {
+	resetPolicy(t)
+	AllowAll()
 	path := filepath.Join(t.TempDir(), "token")
 	var s Secret
 	if err := s.UnmarshalJSON([]byte(`{"from_file": "` + path + `"}`)); err != nil {

@@ -181,6 +181,7 @@ func TestConsumerWithALiteralSecret(t *testing.T) {
 func TestRemovalPassesTheEgressGuardAndIsRetried(t *testing.T) {
 	r := newStreamRig(t, "s3cret")
 	file := filepath.Join(t.TempDir(), "password")
+	specs.AllowFiles(filepath.Dir(file))
 	if err := os.WriteFile(file, []byte("s3cret"), 0o600); err != nil {
 		t.Fatal(err)
 	}

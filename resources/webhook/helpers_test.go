@@ -23,6 +23,7 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/leaktest"
 	"github.com/drm-cluster/drm/internal/testing/long"
@@ -37,6 +38,7 @@ import (
 // TestMain runs the tests and then expects every goroutine of this package and of post to end.
 func TestMain(m *testing.M) {
 	long.SetParallelism(8)
+	specs.AllowAll()
 	timeouts.Stretch(timeouts.OfFeeds...)
 	os.Exit(leaktest.Run(m))
 }

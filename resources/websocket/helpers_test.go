@@ -21,6 +21,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/leaktest"
 	"github.com/drm-cluster/drm/internal/testing/long"
@@ -331,6 +332,7 @@ func TestMain(m *testing.M) {
 		return
 	}
 	long.SetParallelism(8)
+	specs.AllowAll()
 	timeouts.Stretch(timeouts.OfFeeds...)
 	os.Exit(leaktest.Run(m))
 }

@@ -131,14 +131,11 @@ func TestSubprotocolSpecErrors(t *testing.T) {
 	}
 }
 
-// A client sees references and placeholders, but no key, and can put back what it has read.
+// A client sees references and placeholders, but no key.
 func TestSubprotocolsInMaskedSpec(t *testing.T) {
 	const spec = `{"subprotocols":["bearer",{"from_env":"KEY"},"bearer.${secret:key}","access_token.${token}","k3J9x7Qw2Lm8Zp4Rt6Vb"]}`
 	shown, _, err := mask.Spec([]byte(spec))
 	if want := strings.Replace(spec, "k3J9x7Qw2Lm8Zp4Rt6Vb", mask.Placeholder, 1); err != nil || string(shown) != want {
 		t.Errorf("got %s and the error %v, want %s", shown, err, want)
-	}
-	if got := string(mask.Restore(shown, []byte(spec))); got != spec {
-		t.Errorf("got %s back, want %s", got, spec)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"os/exec"
 	"strings"
 	"sync"
@@ -70,7 +71,7 @@ func startVirtualNode(t *testing.T) node {
 	t.Cleanup(func() { time.Sleep(time.Minute) }) // lets idle connections and pending timers end
 	c, log, port := drmtest.New(t), &logBuffer{}, 0
 	c.StartWith(drm.Options{Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))}, func(n *drm.Node) {
-		kinds.Add(n, kinds.Options{AllowLoopback: true})
+		kinds.Add(n, kinds.Options{AllowLoopback: true, SecretDirs: []string{os.TempDir()}})
 	})
 	return node{
 		isVirtual: true, timeout: 10 * time.Second, readLog: log.String,

@@ -115,7 +115,7 @@ func (w *testCluster) startNode(id string) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	kinds.Add(opened, kinds.Options{Stdout: w, AllowLoopback: true})
+	kinds.Add(opened, kinds.Options{Stdout: w, AllowLoopback: true, SecretDirs: []string{os.TempDir()}, SecretEnv: []string{"*"}})
 	n := &node{Node: opened, leave: leave, ended: make(chan struct{})}
 	w.nodes[id] = n
 	go func() {

@@ -9,7 +9,7 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "No spec reads the node's own files.", broken: "a file is known by its name alone",
-		edits: []edit{{"internal/specs/files.go", "os.SameFile(protectedInfo, info)", "protectedInfo != nil && name == path"}},
+		edits: []edit{{"internal/specs/policy.go", "os.SameFile(protected, file)", "protected.Name() == file.Name()"}},
 		in:    "internal/specs", test: "TestSpecsGetNoneOfTheNodesFiles", output: `as a secret: "DRM_PASSWORD=hush"`,
 	},
 	{

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/resources/webhook"
 )
@@ -21,6 +22,7 @@ const (
 
 func TestMain(m *testing.M) {
 	long.SetParallelism(8)
+	specs.AllowAll()
 	os.Exit(m.Run())
 }
 

@@ -61,10 +61,13 @@ func Text(text string) string {
 }
 
 // File masks the elements of a file path that look like tokens, because users paste a secret in place of its file name.
+// It keeps the directory of an absolute path.
 func File(path string) string {
 	parts := strings.Split(path, "/")
 	for i, part := range parts {
-		parts[i] = Text(part)
+		if parts[0] != "" || i == len(parts)-1 {
+			parts[i] = Text(part)
+		}
 	}
 	return strings.Join(parts, "/")
 }

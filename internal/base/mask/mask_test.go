@@ -39,7 +39,8 @@ func TestText(t *testing.T) {
 
 func TestFile(t *testing.T) {
 	for path, want := range map[string]string{
-		"/run/secrets/feed-1/token": "/run/secrets/feed-1/token", "sk_live_4eC39HqLyjWDarjt": "xxxxx", "/etc/0123456789abcdef/x": "/etc/xxxxx/x",
+		"/run/secrets/feed-1/token": "/run/secrets/feed-1/token", "sk_live_4eC39HqLyjWDarjt": "xxxxx", "Zk3v9QpLm2Xc7Rt5/x": "xxxxx/x",
+		"/srv/0123456789abcdef/0123456789abcdef": "/srv/0123456789abcdef/xxxxx",
 	} {
 		if got := File(path); got != want {
 			t.Errorf("%s is shown as %s, want %s", path, got, want)

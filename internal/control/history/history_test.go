@@ -30,6 +30,7 @@ type rig struct {
 	group  sync.WaitGroup
 	pause  time.Duration // how long settle waits
 	alarm  atomic.Pointer[string]
+	older  []history.Entry // added to each history that a node fetches
 }
 
 type node struct {
@@ -66,7 +67,9 @@ func (r *rig) start(id string) *node {
 	})
 	n.History = history.New(r, func(ctx context.Context, other cluster.Node, rev int64) (*history.Result, error) {
 		if o := r.nodes[other.ID]; o != nil && o.WaitForRevision(ctx, rev) {
-			return overHTTP(r.t, o.Query(history.Query{Moves: 1000})), nil
+			fetched := overHTTP(r.t, o.Query(history.Query{Moves: 1000}))
+			fetched.Entries = append(fetched.Entries, r.older...)
+			return fetched, nil
 		}
 		return nil, errors.New("it says nothing")
 	}, func() string { return *r.alarm.Load() })
@@ -552,6 +555,19 @@ func TestChangesOfPhaseAndReason(t *testing.T) {
 			if changes, _, _ := a.Changes(before.Next); fmt.Sprint(changes.Resources) != step.want {
 				t.Errorf("after %s=%s: the changed resources are %v, want %s", step.path, step.value, changes.Resources, step.want)
 			}
+		}
+	})
+}
+
+// A node of 0.7 has commands' last lines in its history, which a new node must not pass on to clients with read.
+func TestFetchedHistoryHasNoLastLines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "one")
+		r.start("a")
+		r.older = []history.Entry{{ID: r.memory.Rev(), At: time.Now(), What: history.Trouble, Why: "exit code 1: bad login Bluebell2026"}}
+		text, err := json.Marshal(r.start("b").Query(history.Query{}))
+		if err != nil || !strings.Contains(string(text), `"exit code 1"`) || strings.Contains(string(text), "Bluebell") {
+			t.Errorf("want the error without its last line, got %s, %v", text, err)
 		}
 	})
 }

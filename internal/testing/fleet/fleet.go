@@ -3,6 +3,7 @@
 package fleet
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -80,9 +81,26 @@ type Node struct {
 	err    error // the result of waiting for the supervisor
 }
 
-// Launch starts a node and doesn't wait for it.
+// Launch starts a node and doesn't wait for it. As under drm dev, its specs may reach loopback, and read every file and
+// variable.
 func (f *Fleet) Launch(id string, flags ...string) (*Node, error) {
-	return f.launchCommand(id, []string{"run", "--listen=127.0.0.1:0", "--egress-allow-loopback"}, flags)
+	first := []string{"run", "--listen=127.0.0.1:0", "--egress-allow-loopback"}
+	if hasSecretEnv(f.Program) {
+		first = append(first, "--secret-dir=/", "--secret-env=*")
+	}
+	return f.launchCommand(id, first, flags)
+}
+
+// secretEnvByProgram caches the results of hasSecretEnv.
+var secretEnvByProgram sync.Map
+
+// hasSecretEnv reports whether a program has that flag. Releases up to 0.7 don't, and allow everything by default.
+func hasSecretEnv(program string) bool {
+	has, _ := secretEnvByProgram.LoadOrStore(program, sync.OnceValue(func() bool {
+		binary, _ := os.ReadFile(program) // running it for its help would run the tests, if it is a test binary
+		return bytes.Contains(binary, []byte("--secret-env"))
+	}))
+	return has.(func() bool)()
 }
 
 // LaunchWork starts a "drm work" node that runs argv for each resource of kind, and doesn't wait for it. The node has

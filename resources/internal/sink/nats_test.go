@@ -379,7 +379,7 @@ func TestJetStream(t *testing.T) {
 		if err != nil || info.State.Msgs != 1500 || info.State.NumSubjects != 5 {
 			t.Fatalf("%+v (%v)", info, err)
 		}
-		last, err := stream.GetLastMsgForSubject(t.Context(), name+".websocket.a_3")
+		last, err := stream.GetLastMsgForSubject(t.Context(), name+".websocket.a%2E3")
 		if err != nil || last.Header.Get("drm-fence") != "7" || !strings.Contains(string(last.Data), `"id":"7-300"`) {
 			t.Errorf("the last is %+v (%v)", last, err)
 		}

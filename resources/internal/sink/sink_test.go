@@ -17,6 +17,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/cloudevent"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/testing/leaktest"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/metrics"
@@ -31,6 +32,7 @@ var testTimeout = long.Timeout()
 // TestMain runs the tests and then expects the goroutines of this package to have ended.
 func TestMain(m *testing.M) {
 	long.SetParallelism(8)
+	specs.AllowAll()
 	timeouts.Stretch(timeouts.OfFeeds...)
 	os.Exit(leaktest.Run(m))
 }

@@ -126,7 +126,7 @@ func (d *devCluster) nodeFlags() []string {
 	}
 	return []string{
 		"--endpoints=http://" + d.etcdAddress, "--ttl=" + d.TTL.String(), "--drain-timeout=3s", "--dev", "--environment=dev",
-		"--egress-allow-loopback", "--log-format=json", "--log-level=" + level,
+		"--egress-allow-loopback", "--secret-dir=/", "--secret-env=*", "--log-format=json", "--log-level=" + level,
 	}
 }
 

@@ -1,0 +1,12 @@
+package httpclient
+
+import (
+	"testing"
+
+	"github.com/drm-cluster/drm/internal/specs"
+)
+
+func TestMain(m *testing.M) {
+	specs.AllowAll()
+	m.Run()
+}
