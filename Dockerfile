@@ -15,7 +15,8 @@ COPY dist/${PER_PLATFORM:+linux/$TARGETARCH/}drm /drm
 # Any UID works, because drm writes no files. This one is nonroot in distroless images.
 USER 65532:65532
 
-# "drm run" listens on this address, and "drm healthcheck" connects to it.
+# "drm run" listens on this address, and "drm healthcheck" connects to it. Clients outside the container get only
+# health checks and metrics, until DRM_ACCESS_FILE names an access file.
 ENV DRM_LISTEN=:7376
 EXPOSE 7376
 

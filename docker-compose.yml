@@ -68,6 +68,8 @@ x-drm-environment: &drm-environment
   DRM_ACCESS_FILE: /etc/drm/access
   # The only directory from which specs can read secrets and certificates.
   DRM_SECRET_DIR: /run/secrets
+  # Specs can read every variable of the container, except drm's own. List names or patterns if it gets others.
+  DRM_SECRET_ENV: "*"
 
 services:
   etcd-1:

@@ -3,12 +3,13 @@
 # A Deployment is enough, because nodes store nothing on disk and a new pod is a new node. In a rollout, a new pod joins
 # before an old one hands off its resources and exits.
 #
-# The HTTP API is read-only. To make changes, run drm in a pod:
+# The HTTP API needs a token from the Secret drm-access (see kustomization.yaml), and is read-only. To make changes,
+# run drm in a pod:
 #
 #	kubectl exec deploy/drm -- /drm put websocket/a '{"url": "wss://stream.example.com/"}'
 #	kubectl exec deploy/drm -- /drm get
 #
-# The component secured/ adds API credentials, and TLS for the API and etcd.
+# The component secured/ adds TLS for the API and etcd, and allows writes.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -56,10 +57,15 @@ spec:
             # Other nodes connect to the pod's IP, because a Deployment's pod names don't resolve.
             - name: DRM_ADVERTISE
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - {name: DRM_ACCESS_FILE, value: /etc/drm/access/access}
+            # For commands in the pod that call the nodes' API, such as "drm top".
+            - {name: DRM_TOKEN_FILE, value: /etc/drm/access/token}
             - {name: DRM_READ_ONLY, value: "true"}
             # Only health checks and metrics, for the kubelet and Prometheus.
             - {name: DRM_METRICS_LISTEN, value: ":7377"}
             - {name: DRM_SECRET_DIR, value: /etc/drm/secrets}
+            # Specs can read every variable of this container, except drm's own. List names or patterns if it gets others.
+            - {name: DRM_SECRET_ENV, value: "*"}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             # The Services' host names. drm rejects requests for other names; IP addresses are always allowed.
@@ -96,7 +102,10 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: secrets, mountPath: /etc/drm/secrets, readOnly: true}
+            - {name: access, mountPath: /etc/drm/access, readOnly: true}
       volumes:
+        - name: access
+          secret: {secretName: drm-access, defaultMode: 0440}
         # The only files that specs can read with from_file.
         - name: secrets
           secret: {secretName: drm-secrets, defaultMode: 0440, optional: true}

@@ -1,4 +1,9 @@
-# kubectl apply --kustomize deploy/kubernetes
+# Create the API's access file, and then the cluster:
+#
+#	openssl rand -base64 24 > token
+#	printf 'oncall read,publish,operate %s\nnodes operate %s\n' "$(cat token)" "$(openssl rand -base64 24)" > access
+#	kubectl create secret generic drm-access --from-file=access --from-file=token
+#	kubectl apply --kustomize deploy/kubernetes
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 # Name an image that the cluster can pull, such as registry.example.com/drm.
@@ -18,5 +23,5 @@ resources:
 labels:
   - pairs: {app.kubernetes.io/part-of: drm}
     includeSelectors: false
-# Credentials and TLS. secured/kustomization.yaml lists the required secrets.
+# TLS. secured/kustomization.yaml lists the required secrets.
 #components: [secured]

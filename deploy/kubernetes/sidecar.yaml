@@ -49,6 +49,8 @@ spec:
             - {name: DRM_LISTEN, value: "127.0.0.1:7376"}
             - {name: DRM_METRICS_LISTEN, value: ":7377"}
             - {name: DRM_SECRET_DIR, value: /etc/drm/secrets}
+            # Specs can read every variable of this container, except drm's own. List names or patterns if it gets others.
+            - {name: DRM_SECRET_ENV, value: "*"}
             # The application listens on loopback, which the egress guard blocks by default.
             - {name: DRM_EGRESS_ALLOW_LOOPBACK, value: "true"}
           ports:

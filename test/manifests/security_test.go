@@ -67,3 +67,20 @@ func checkFields(t *testing.T, id string, v any, allowed ...string) {
 		}
 	}
 }
+
+// A node whose API other pods can reach has an access file, and every node lets specs read their secrets.
+func TestNodesHaveAccessAndSecretSettings(t *testing.T) {
+	forEachVariant(t, func(t *testing.T, dir string) {
+		for id, p := range podsOf(render(t, dir)) {
+			if p.env("DRM_LISTEN") == "" {
+				continue
+			}
+			if p.listeners()["7376"] != "" && p.env("DRM_ACCESS_FILE") == "" {
+				t.Errorf("%s: other pods reach its API, which would refuse them all; want DRM_ACCESS_FILE", id)
+			}
+			if p.env("DRM_SECRET_DIR") == "" || p.env("DRM_SECRET_ENV") == "" {
+				t.Errorf("%s: want DRM_SECRET_DIR and DRM_SECRET_ENV", id)
+			}
+		}
+	})
+}

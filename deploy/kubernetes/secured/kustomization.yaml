@@ -1,10 +1,6 @@
-# Credentials for the API, with TLS there and mutual TLS to etcd.
+# TLS for the API, and mutual TLS to etcd.
 #
-#	openssl rand -base64 24 > token
-#	printf 'oncall read,publish,operate %s\nnodes operate %s\n' "$(cat token)" "$(openssl rand -base64 24)" > access
-#	kubectl create secret generic drm-access --from-file=access --from-file=token
-#
-# Three more secrets have the keys that cert-manager writes: drm-http (ca.crt, tls.crt and tls.key for the names of the
+# Three secrets have the keys that cert-manager writes: drm-http (ca.crt, tls.crt and tls.key for the names of the
 # Service drm, which all nodes share), drm-etcd (the same three of a client) and, for the bundled etcd, etcd-tls (the same
 # three for etcd-0.etcd, etcd-1.etcd and etcd-2.etcd).
 apiVersion: kustomize.config.k8s.io/v1alpha1
