@@ -1,4 +1,4 @@
-# golangci-lint 2.15.0; .ci/run runs it. "golangci-lint fmt" formats.
+# golangci-lint 2.16.0; .ci/run runs it. "golangci-lint fmt" formats.
 version: "2"
 
 run:

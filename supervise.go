@@ -18,8 +18,8 @@ import (
 //
 // If a goroutine that a handler has started crashes the worker, the parent names its resource in the log, the history
 // and the resource's status. After three such crashes in a row the resource is held back, in processes with the same
-// binary and Options.Version. For this, Supervise adds tracebacklabels=1 to the worker's GODEBUG and the worker calls
-// debug.SetCrashOutput before main. A program that does so itself keeps its output, and its crashes name no resource.
+// binary and Options.Version. For this, the worker calls debug.SetCrashOutput before main. A program that does so
+// itself keeps its output, and its crashes name no resource.
 //
 // Ctrl-C reaches the worker once, unless the parent is handling another signal at that moment. A signal that a program
 // sends to both processes, as pkill does, reaches the worker twice.

@@ -48,12 +48,12 @@ func checkLiveness(self, other cluster.Life, inspect func(pid int) process) clus
 // parseStat parses the content of /proc/PID/stat. The command name may contain spaces and parentheses, so fields are
 // counted from the last closing parenthesis.
 func parseStat(stat string) (process, error) {
-	i := strings.LastIndexByte(stat, ')')
-	if i < 0 {
+	_, afterName, found := strings.CutLast(stat, ")")
+	if !found {
 		return process{}, errors.New("read process: no name in its stat")
 	}
 	const state, threads, start = 0, 20 - 3, 22 - 3 // fields, counted from the third
-	fields := strings.Fields(stat[i+1:])
+	fields := strings.Fields(afterName)
 	if len(fields) <= start {
 		return process{}, fmt.Errorf("read process: its stat has %d fields; want 22", len(fields)+2)
 	}

@@ -17,7 +17,7 @@ jobs:
     timeout-minutes: 180
     container:
       # The script installs Debian's packages, and the campaign needs root for network namespaces.
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
@@ -26,6 +26,9 @@ jobs:
           persist-credentials: false
       - name: Let git use the clone, which another user owns
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - uses: actions/cache@v4
         with:
           path: |

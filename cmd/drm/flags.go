@@ -174,6 +174,11 @@ var flagGroups = []struct{ title, flags string }{
 // withFlagGroups returns a usage function that hides the flags in flagGroups, calls printUsage, and then prints them.
 func withFlagGroups(printUsage func(*cobra.Command) error) func(*cobra.Command) error {
 	return func(cmd *cobra.Command) error {
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			if f.Value.Type() == "bool" {
+				f.Value = struct{ pflag.Value }{f.Value} // without IsBoolFlag, pflag doesn't append "[=true|false]"
+			}
+		})
 		text := ""
 		for _, g := range flagGroups {
 			names, group := strings.Fields(g.flags), new(pflag.FlagSet)

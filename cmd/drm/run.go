@@ -90,7 +90,7 @@ func (s *settings) newWorkerCmd() (*exec.Cmd, error) {
 		cmd.Args = slices.Concat(cmd.Args, []string{"work", s.command.name}, flags, []string{"--"}, s.command.argv)
 	} else {
 		cmd.Args = slices.Concat(cmd.Args, []string{"worker"}, flags)
-		cmd.Env = supervise.WithLabelsInCrashes(footprint.WorkerEnv(os.Environ(), s.debugListen != ""))
+		cmd.Env = footprint.WorkerEnv(os.Environ(), s.debugListen != "")
 	}
 	return cmd, nil
 }

@@ -88,7 +88,7 @@ func decodeSpec(spec []byte, into any) error {
 		syntax := &json.SyntaxError{}
 		errors.As(json.Unmarshal(spec, new(json.RawMessage)), &syntax)
 		at := max(0, int(syntax.Offset)-1)
-		for at > 0 && !utf8.RuneStart(spec[at]) { // Go 1.27 reports the end of a character, and Go 1.26 its first byte
+		for at > 0 && !utf8.RuneStart(spec[at]) { // the offset is that of a character's end
 			at--
 		}
 		return errorAt(at, "", "is not JSON: "+explainSyntaxError(spec[:at], spec[at:], syntax))

@@ -23,11 +23,6 @@ var postMutants = []mutant{
 		in:    "resources/webhook", test: "TestKeptConnectionDies", output: `without a body`,
 	},
 	{
-		rule: "A request is sent at most once.", broken: "the HTTP/2 client of Go 1.26 repeats one after PROTOCOL_ERROR",
-		edits: []edit{{"resources/internal/httpclient/transport.go", "_, _ = http2.ConfigureTransports(t)", "t.ForceAttemptHTTP2 = http2.NextProtoTLS != \"\""}},
-		in:    "resources/webhook", test: "TestHTTP2Once", output: `PROTOCOL_ERROR`,
-	},
-	{
 		rule: "A request that an HTTP/2 server reports as unprocessed is retried.", broken: "an unprocessed request is not detected",
 		edits: []edit{{"resources/internal/httpclient/exchange.go", "state.resend && !state.http1", "state.resend && state.http1"}},
 		in:    "resources/webhook", test: "TestHTTP2Once", output: `verdict 3, .* want 1`,

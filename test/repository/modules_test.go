@@ -77,7 +77,7 @@ func createUserModule(t *testing.T) (dir string) {
 	}
 	dir = t.TempDir()
 	for name, text := range map[string]string{
-		"go.mod":       fmt.Sprintf("module ticker\ngo 1.26.0\nrequire %s v0.0.0\nreplace %[1]s => %q\n", modulePath, root),
+		"go.mod":       fmt.Sprintf("module ticker\ngo 1.27.0\nrequire %s v0.0.0\nreplace %[1]s => %q\n", modulePath, root),
 		"main.go":      readNormalized(t, "examples/ticker/main.go"),
 		"main_test.go": fmt.Sprintf("package main\nimport _ %q\n", modulePath+"/drmtest"),
 	} {

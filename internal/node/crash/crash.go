@@ -1,7 +1,7 @@
 // Package crash finds the resource that has crashed a process, and holds it back if it keeps doing so.
 //
 // No library can recover a panic in a goroutine that a handler has started. But goroutines inherit profiler labels, and
-// the runtime can print those of the goroutine that ended the process:
+// the runtime prints those of the goroutine that ended the process:
 //
 //	worker:      LabelRun ─▶ the handler's goroutines ─▶ panic ─▶ the runtime's report
 //	supervisor:  FindCause(report) ─▶ Record, in etcd ─▶ the next holder adopts the status
@@ -20,9 +20,6 @@ import (
 
 // label is the profiler label whose value is KIND/ID.
 const label = "drm.resource"
-
-// DebugSetting is the GODEBUG setting under which the runtime prints labels. It is the default from Go 1.27 on.
-const DebugSetting = "tracebacklabels=1"
 
 // LabelRun labels the calling goroutine, and so all that it starts, as belonging to a resource. It returns ctx with the
 // label, which pprof.Do then keeps.
@@ -44,8 +41,8 @@ const maxWhatBytes = 200
 var (
 	// goroutineHeader matches the first line of a goroutine's stack. The runtime indents the lines of a panic's value.
 	goroutineHeader = regexp.MustCompile(`(?m)^goroutine \d+ .*\n`)
-	// labelValue matches the label in a header. Go 1.26 quotes all keys and values, and later versions only some.
-	labelValue = regexp.MustCompile(`(?:\{|, )"?` + regexp.QuoteMeta(label) + `"?: "?([^/"]+)/([^",}]+)`)
+	// labelValue matches the label in a header. The runtime quotes only some values.
+	labelValue = regexp.MustCompile(`(?:\{|, )` + regexp.QuoteMeta(label) + `: "?([^/"]+)/([^",}]+)`)
 	// The report of a fatal error lacks its message, so these two match the function that has raised it.
 	stackOverflow = regexp.MustCompile(`^\s*runtime stack:\nruntime\.throw\(.*\n.*\nruntime\.newstack\(`)
 	fatalMisuse   = regexp.MustCompile(`^\S+\.fatal\(`) // such as concurrent map writes

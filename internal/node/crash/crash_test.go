@@ -29,7 +29,7 @@ var crashes = map[string]struct {
 		pprof.Do(ctx, pprof.Labels("a", "b", "z", "y"), func(context.Context) { go panic("bad message") })
 	}, "panic: bad message"},
 	"header in the message": {func(context.Context) {
-		go panic("bad\ngoroutine 1 [running labels:{\"drm.resource\": \"tenant/other\"}]:\n")
+		go panic("bad\ngoroutine 1 [running] {drm.resource: tenant/other}:\n")
 	}, "panic: bad"},
 	"timer with the labels of ctx": {func(ctx context.Context) {
 		time.AfterFunc(0, func() { pprof.SetGoroutineLabels(ctx); panic("late") })
@@ -57,7 +57,7 @@ func TestFindCauseOfRealCrashes(t *testing.T) {
 	for name, c := range crashes {
 		path := filepath.Join(t.TempDir(), "report")
 		cmd := exec.CommandContext(t.Context(), os.Args[0])
-		cmd.Env = append(os.Environ(), crashVariable+"="+name, reportVariable+"="+path, "GODEBUG="+DebugSetting, "GOTRACEBACK=all")
+		cmd.Env = append(os.Environ(), crashVariable+"="+name, reportVariable+"="+path, "GOTRACEBACK=all")
 		output, _ := cmd.CombinedOutput()
 		report, err := os.ReadFile(path)
 		if err != nil || len(report) == 0 {
@@ -74,7 +74,6 @@ func TestFindCauseOfRealCrashes(t *testing.T) {
 }
 
 func FuzzFindCause(f *testing.F) {
-	f.Add("panic: x\n\ngoroutine 8 [running labels:{\"drm.resource\": \"t/a\"}]:\nmain.f()\n")
 	f.Add("panic: x\n\ngoroutine 8 [running] {a: b, drm.resource: t/a}:\nmain.f()\n")
 	f.Add("\ngoroutine 8 [running] {drm.resource: \"t/a:b\"}:\nsync.fatal({0x1})\n")
 	f.Fuzz(func(t *testing.T, report string) {

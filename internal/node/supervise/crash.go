@@ -6,7 +6,6 @@ import (
 	"context"
 	"os"
 	"runtime/debug"
-	"strings"
 	"syscall"
 	"time"
 
@@ -25,18 +24,6 @@ const (
 	// recordTimeout limits how long recording a crash may delay the failover.
 	recordTimeout = time.Second
 )
-
-// WithLabelsInCrashes returns the environment env with the setting under which a crash names its resource. A setting of
-// the operator takes precedence.
-func WithLabelsInCrashes(env []string) []string {
-	setting := "GODEBUG=" + crash.DebugSetting
-	for _, variable := range env {
-		if name, value, _ := strings.Cut(variable, "="); name == "GODEBUG" && value != "" {
-			setting = "GODEBUG=" + crash.DebugSetting + "," + value // the last one wins, in env and in GODEBUG
-		}
-	}
-	return append(env, setting)
-}
 
 // ReportCrashes makes the runtime copy its report of a crash to the crash pipe, which this worker has inherited as
 // descriptor fd. It does nothing if there is no such descriptor. After a failure, crashes name no resource.

@@ -62,9 +62,9 @@ func readProcess(pid int) process {
 	p := process{pid: pid}
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	_, rest, _ := strings.Cut(string(stat), "(")
-	if end := strings.LastIndexByte(rest, ')'); end >= 0 {
-		p.name = rest[:end]
-		if fields := strings.Fields(rest[end+1:]); len(fields) > startTimeField {
+	if name, afterName, found := strings.CutLast(rest, ")"); found {
+		p.name = name
+		if fields := strings.Fields(afterName); len(fields) > startTimeField {
 			p.startedAt, _ = strconv.ParseInt(fields[startTimeField], 10, 64)
 		}
 	}

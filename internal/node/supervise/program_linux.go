@@ -39,7 +39,7 @@ func init() {
 }
 
 // Program starts this program again as its own worker, supervises it, and exits with the worker's status. The worker
-// gets the same arguments, descriptors, process group and ignored signals, and the environment of WithLabelsInCrashes.
+// gets the same arguments, environment, descriptors, process group and ignored signals.
 // Program returns only if the worker can't be started.
 func Program(log *slog.Logger) (err error) {
 	runOnMainThread(func() { err = superviseProgram(log) }, maxThreadSearch)
@@ -49,7 +49,7 @@ func Program(log *slog.Logger) (err error) {
 // superviseProgram implements Program. It should run on the main thread; see signalFilter.receive.
 func superviseProgram(log *slog.Logger) error {
 	signals := catchSignals()
-	s, err := startSelf(WithLabelsInCrashes(os.Environ()), Options{Log: log, Signals: signals.forward, sharesGroup: true})
+	s, err := startSelf(Options{Log: log, Signals: signals.forward, sharesGroup: true})
 	if err != nil {
 		signals.stop()
 		return err
@@ -68,7 +68,7 @@ func superviseProgram(log *slog.Logger) error {
 func Wrap(signals chan os.Signal, ignored []os.Signal, warn func(string), reread LoginReader) (code int, status syscall.WaitStatus, err error) {
 	signal.Notify(signals, WrapperSignals()...)
 	restore := IgnoreDuringStart(signals, ignored)
-	s, err := startSelf(os.Environ(), Options{Log: slog.New(slog.DiscardHandler), Signals: signals, warn: warn, rereadLogin: reread})
+	s, err := startSelf(Options{Log: slog.New(slog.DiscardHandler), Signals: signals, warn: warn, rereadLogin: reread})
 	restore()
 	if err != nil {
 		return 0, 0, err
@@ -78,10 +78,10 @@ func Wrap(signals chan os.Signal, ignored []os.Signal, warn func(string), reread
 }
 
 // startSelf starts this program again as a worker, and hands the inherited descriptors over to it.
-func startSelf(env []string, o Options) (*supervisor, error) {
+func startSelf(o Options) (*supervisor, error) {
 	inherited := inheritedDescriptors()
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-	cmd.Args[0], cmd.Env = os.Args[0], env
+	cmd.Args[0], cmd.Env = os.Args[0], os.Environ()
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	o.forwardOnly = true
 	s, err := startWorker(cmd, o, passUnderOwnNumbers)

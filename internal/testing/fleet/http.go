@@ -40,7 +40,7 @@ func (n *Node) Metrics(ctx context.Context) (map[string]float64, error) {
 	}
 	series := map[string]float64{}
 	for line := range strings.Lines(string(body)) {
-		name, value, ok := cutLast(strings.TrimSpace(line), " ")
+		name, value, ok := strings.CutLast(strings.TrimSpace(line), " ")
 		if !ok || strings.HasPrefix(line, "#") {
 			continue
 		}
@@ -50,14 +50,6 @@ func (n *Node) Metrics(ctx context.Context) (map[string]float64, error) {
 		}
 	}
 	return series, nil
-}
-
-func cutLast(s, sep string) (before, after string, ok bool) {
-	i := strings.LastIndex(s, sep)
-	if i < 0 {
-		return s, "", false
-	}
-	return s[:i], s[i+len(sep):], true
 }
 
 // getWithRetry returns the response body for path. It retries while the node is overloaded.

@@ -28,7 +28,7 @@ func (d *dialer) downgradeIfRequired(x *exchange, err error) (refused bool) {
 	}
 	reset, _ := errors.AsType[http2.StreamError](err)
 	text := err.Error()
-	// The server may have processed a stream that its GOAWAY includes. Since Go 1.27, that error's type is internal.
+	// The server may have processed a stream that its GOAWAY includes. That error's type is internal.
 	goAway := strings.HasPrefix(text, "http2: server sent GOAWAY") && strings.Contains(text, "ErrCode=HTTP_1_1_REQUIRED")
 	refused = reset.Code == http2.ErrCodeHTTP11Required ||
 		text == "http2: Transport received GOAWAY from server ErrCode:HTTP_1_1_REQUIRED" // before the first stream

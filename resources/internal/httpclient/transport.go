@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/net/http2"
-
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 )
 
@@ -35,14 +33,12 @@ func newTransport(d *dialer, configure func(*http.Transport)) *transport {
 		t := &http.Transport{
 			DialContext:            d.dialPlain,
 			DialTLSContext:         d.dialTLS,
+			ForceAttemptHTTP2:      true,
 			MaxIdleConnsPerHost:    maxConns,
 			IdleConnTimeout:        idleTimeout,
 			MaxResponseHeaderBytes: maxHeader,
 			DisableCompression:     true, // callers decompress, because they bound the result
 		}
-		// The HTTP/2 client in Go 1.26 repeats a request after PROTOCOL_ERROR, although the server may have processed it.
-		// The clients of x/net and of Go 1.27 repeat only what RFC 9113, section 8.7, allows.
-		_, _ = http2.ConfigureTransports(t) // it fails only if called twice
 		configure(t)
 		return t
 	}

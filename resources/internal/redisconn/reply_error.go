@@ -73,12 +73,11 @@ func Elsewhere(err error, from string) (addr string, asking bool) {
 	if !errors.As(toReplyError(err), &reply) || reply.Code != "MOVED" && reply.Code != "ASK" {
 		return "", false
 	}
-	_, to, _ := strings.Cut(reply.Text, " ") // skip the slot number
-	colon := strings.LastIndexByte(to, ':')  // an IPv6 address has no brackets here
-	if colon < 0 {
+	_, to, _ := strings.Cut(reply.Text, " ")      // skip the slot number
+	host, port, found := strings.CutLast(to, ":") // an IPv6 address has no brackets here
+	if !found {
 		return "", false
 	}
-	host, port := to[:colon], to[colon+1:]
 	if host == "" { // the server does not know its own address
 		if host, _, err = net.SplitHostPort(from); err != nil {
 			return "", false
