@@ -502,7 +502,7 @@ func decodeNode(id string, r Record) (Node, error) {
 func (v *view) peerOfTerm(t TermID, id string, st foldContext) *peer {
 	p := v.terms[t]
 	if p == nil {
-		p = &peer{Node: Node{ID: id, Term: t}, goneAt: st.now, byClass: map[*class]int64{}}
+		p = &peer{ID: id, Term: t, goneAt: st.now, byClass: map[*class]int64{}}
 		p.setID(id)
 		v.terms[t] = p
 	}

@@ -304,7 +304,7 @@ func TestClaimsRecordReasonAndDowntime(t *testing.T) {
 		began := time.Now()
 		a := r.start("a", clustertest.Network{})
 		time.Sleep(3 * time.Second)
-		first := cluster.ClaimValue{Node: "a", Arrival: cluster.Arrival{Cause: cluster.CauseNew}}
+		first := cluster.ClaimValue{Node: "a", Cause: cluster.CauseNew}
 		expect(first, began, 0, 0)
 
 		_, before := r.claimOf(key)
@@ -319,15 +319,15 @@ func TestClaimsRecordReasonAndDowntime(t *testing.T) {
 		drained := time.Now()
 		r.memory.Put(cluster.CordonPath("a"), `{"drain":true}`)
 		time.Sleep(5 * time.Second)
-		expect(cluster.ClaimValue{Node: "b", From: "a", Arrival: cluster.Arrival{Cause: cluster.CauseDrain}}, drained, 0, 50*time.Millisecond)
+		expect(cluster.ClaimValue{Node: "b", From: "a", Cause: cluster.CauseDrain}, drained, 0, 50*time.Millisecond)
 		r.memory.Delete(cluster.CordonPath("a"))
 		time.Sleep(5 * time.Second)
-		expect(cluster.ClaimValue{Node: "a", From: "b", Arrival: cluster.Arrival{Cause: cluster.CauseReturn}}, drained, 0, 50*time.Millisecond)
+		expect(cluster.ClaimValue{Node: "a", From: "b", Cause: cluster.CauseReturn}, drained, 0, 50*time.Millisecond)
 
 		died := time.Now()
 		a.Cut(true)
 		time.Sleep(15 * time.Second)
-		lost := cluster.ClaimValue{Node: "b", Arrival: cluster.Arrival{Cause: cluster.CauseTakeover, Lost: "a"}}
+		lost := cluster.ClaimValue{Node: "b", Cause: cluster.CauseTakeover, Lost: "a"}
 		expect(lost, died.Add(4900*time.Millisecond), 4900*time.Millisecond, 10*time.Second)
 		r.end(a, b)
 	})

@@ -243,9 +243,7 @@ func (v *view) balanceInPairs(shares []share, me *peer, now Instant) (placing, b
 	held := make(map[*peer]map[*class]int64, len(shares))
 	for _, sh := range shares {
 		held[sh.peer] = map[*class]int64{}
-		for c, w := range sh.peer.byClass {
-			held[sh.peer][c] = w
-		}
+		maps.Copy(held[sh.peer], sh.peer.byClass)
 	}
 	placing = placementFlows(shares, held, me)
 	for i := range shares {

@@ -16,7 +16,7 @@ func members(weights ...int64) []*peer {
 		id := fmt.Sprintf("n%d", i)
 		ps = append(ps, &peer{
 			id: id, rev: 1, hash: xxhashOf(id),
-			Node: Node{ID: id, Weight: w, Kinds: []string{"x"}, Planners: []int{planners[len(planners)-1]}},
+			ID: id, Weight: w, Kinds: []string{"x"}, Planners: []int{planners[len(planners)-1]},
 		})
 	}
 	return ps

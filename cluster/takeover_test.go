@@ -11,7 +11,7 @@ func TestSilenceIsRefinedByEarlierPolls(t *testing.T) {
 	const second = Instant(time.Second)
 	now := 5 * second
 	l := &Loop{cfg: Config{Clock: func() Instant { return now }}}
-	p := &peer{Node: Node{TTL: Duration(8 * time.Second), Silence: Duration(time.Hour)}}
+	p := &peer{TTL: Duration(8 * time.Second), Silence: Duration(time.Hour)}
 	for _, test := range []struct {
 		leases []LeaseID
 		want   Instant

@@ -115,7 +115,7 @@ func TestTimingKeepsItsBounds(t *testing.T) {
 					t.Errorf("%+v: a deposed leader's acks are trusted for longer than the TTL that its successor grants", tm)
 				case tm.window < stop+minTrust:
 					t.Errorf("%+v: no time is left to run", tm)
-				case tm.livenessTimeout+tm.window > deletionCooldown(&peer{Node: Node{TTL: Duration(tm.ttl)}})*99/100:
+				case tm.livenessTimeout+tm.window > deletionCooldown(&peer{TTL: Duration(tm.ttl)})*99/100:
 					t.Errorf("%+v: a node that sees nothing acts for longer than others wait", tm)
 				}
 			}

@@ -63,7 +63,7 @@ func TestPrunedValuesReturnOnlyWithTheSameSpec(t *testing.T) {
 			drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
 				keeper := &tokenKeeper{}
 				n := c.Start("a", func(n *drm.Node) { n.Handle("tenant", keeper) })
-				for _, together := range strings.Fields(same + " " + steps) {
+				for together := range strings.FieldsSeq(same + " " + steps) {
 					for step := range strings.SplitSeq(together, "+") {
 						takeStep(t, n, step)
 					}

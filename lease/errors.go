@@ -52,8 +52,7 @@ func endpointError(endpoint string, err error) error {
 
 // codeOf returns the gRPC status code of err, which may be an etcd client error.
 func codeOf(err error) codes.Code {
-	var e rpctypes.EtcdError
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		return e.Code()
 	}
 	return status.Code(err)

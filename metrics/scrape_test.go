@@ -36,7 +36,7 @@ func newTestMetrics(stats cluster.Stats) *KindMetrics {
 // newMetricsWithSchedule returns the metrics of a new node in a cluster with one schedule, which has run.
 func newMetricsWithSchedule() *KindMetrics {
 	m := newTestMetrics(cluster.Stats{})
-	run := control.RunReport{Run: control.Run{Result: control.RunSucceeded}, DurationMS: new(int64(1500))}
+	run := control.RunReport{Result: control.RunSucceeded, DurationMS: new(int64(1500))}
 	m.CollectSchedules(func() ([]control.Schedule, bool) {
 		return []control.Schedule{{Name: "backup", Runs: []control.RunReport{run}}}, true
 	})

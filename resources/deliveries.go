@@ -146,7 +146,7 @@ func (h *handlers) listDeliveries(r *http.Request, id string) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer := deliveriesResponse{Key: cluster.Key{Kind: webhook.Kind, ID: id}, Deliveries: d}
+	answer := deliveriesResponse{Kind: webhook.Kind, ID: id, Deliveries: d}
 	answer.Left = answer.Narrow(states, since, limit)
 	return answer, nil
 }

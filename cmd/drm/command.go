@@ -101,7 +101,7 @@ The exit code is the command's, or 128+n after signal n, except:
   127  the command was not found`
 
 func newExec(p process) *cobra.Command {
-	s := &execSettings{etcdSettings: etcdSettings{env: parseEnv(p.env)}, wait: forever}
+	s := &execSettings{env: parseEnv(p.env), wait: forever}
 	cmd := &cobra.Command{
 		Use:   "exec NAME [flags] -- COMMAND [ARG...]",
 		Short: "Run a command under a distributed lock, or on a schedule",
@@ -188,7 +188,7 @@ const workHelp = `Run a node that starts one process for each resource of KIND t
 A spec never reaches the command line or the environment. The node opens a port only with --listen.`
 
 func newWork(p process) *cobra.Command {
-	s := &settings{etcdSettings: etcdSettings{env: parseEnv(p.env)}, command: new(commandSettings)}
+	s := &settings{env: parseEnv(p.env), command: new(commandSettings)}
 	cmd := &cobra.Command{
 		Use:   "work KIND [flags] -- COMMAND [ARG...]",
 		Short: "Run a node that starts a command for each resource of a kind",

@@ -82,7 +82,7 @@ func (w *getWatcher) printChanges(all []resourceRow) error {
 	for name, h := range w.shown {
 		if !present[name] {
 			delete(w.shown, name)
-			changed = append(changed, resourceRow{Resource: control.Resource{ResourceInfo: cluster.ResourceInfo{Key: h.Key, State: stateRemoved}, SpecRev: h.SpecRev}, Path: h.Path})
+			changed = append(changed, resourceRow{Key: h.Key, State: stateRemoved, SpecRev: h.SpecRev, Path: h.Path})
 		}
 	}
 	return w.printChangedRows(changed)

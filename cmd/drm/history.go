@@ -32,7 +32,7 @@ type historyCommand struct {
 }
 
 func newHistory(p process) *cobra.Command {
-	o := &historyCommand{nodeClient: nodeClient{operator: newOperator(p)}}
+	o := &historyCommand{operator: newOperator(p)}
 	since, node, follow := timeFlag{text: "1h"}, "", false
 	cmd := &cobra.Command{
 		Use:   "history [KIND/ID | ENTRY]",

@@ -33,7 +33,7 @@ type tailCommand struct {
 var errLimitReached = errors.New("--limit is reached")
 
 func newTail(p process) *cobra.Command {
-	o := &tailCommand{nodeClient: nodeClient{operator: newOperator(p)}}
+	o := &tailCommand{operator: newOperator(p)}
 	cmd := &cobra.Command{
 		Use:   "tail KIND/ID",
 		Short: "Stream the messages of a resource",

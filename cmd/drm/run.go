@@ -17,7 +17,7 @@ import (
 )
 
 func newRun(p process) *cobra.Command {
-	s := &settings{etcdSettings: etcdSettings{env: parseEnv(p.env)}}
+	s := &settings{env: parseEnv(p.env)}
 	cmd := &cobra.Command{
 		Use:   "run",
 		Short: "Run a node",

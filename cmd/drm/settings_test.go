@@ -22,7 +22,7 @@ func TestReloadRereadsEtcdSettings(t *testing.T) {
 	}
 	write("DRM_ENDPOINTS=10.0.0.1:2379", "DRM_USER=drm", "DRM_PASSWORD=old")
 	vars := map[string]string{"DRM_PASSWORD": ""}
-	s := &settings{etcdSettings: etcdSettings{env: vars}}
+	s := &settings{env: vars}
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	s.defineFlags(flags)
 	if err := flags.Parse([]string{"--env-file", file, "--cacert", "/dev/null"}); err != nil {
@@ -61,7 +61,7 @@ func TestLoginIsReadAgain(t *testing.T) {
 		{"--user=other", "", "DRM_USER=drm\nDRM_PASSWORD=new", "other:new"},
 		{"--password=typed", "DRM_PASSWORD=fixed", "DRM_USER=drm:new", "drm:typed"},
 	} {
-		s, flags := &settings{etcdSettings: etcdSettings{env: parseEnv([]string{c.env})}}, pflag.NewFlagSet("", pflag.ContinueOnError)
+		s, flags := &settings{env: parseEnv([]string{c.env})}, pflag.NewFlagSet("", pflag.ContinueOnError)
 		s.defineFlags(flags)
 		err := errors.Join(
 			os.WriteFile(path, []byte("DRM_USER=drm\nDRM_PASSWORD=old"), 0o600),

@@ -31,7 +31,7 @@ type topCommand struct {
 }
 
 func newTop(p process) *cobra.Command {
-	o := &topCommand{nodeClient: nodeClient{operator: newOperator(p)}}
+	o := &topCommand{operator: newOperator(p)}
 	cmd := &cobra.Command{
 		Use:   "top",
 		Short: "Show message, delivery and error rates, and backlogs",

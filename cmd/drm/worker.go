@@ -29,7 +29,7 @@ import (
 )
 
 func newWorker(p process) *cobra.Command {
-	s := &settings{etcdSettings: etcdSettings{env: parseEnv(p.env)}}
+	s := &settings{env: parseEnv(p.env)}
 	cmd := &cobra.Command{
 		Use:         "worker",
 		Short:       "Run the worker process of a node; started by drm run",

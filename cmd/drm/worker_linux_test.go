@@ -84,7 +84,7 @@ func TestAddressForOtherNodes(t *testing.T) {
 		"": "127.0.0.1:" + number, "10.0.0.7": "10.0.0.7:" + number, "fd00::7": "[fd00::7]:" + number, "[fd00::7]": "[fd00::7]:" + number,
 		"a.example.com": "a.example.com:" + number, "a.example.com:443": "a.example.com:443", "[fd00::7]:443": "[fd00::7]:443",
 	} {
-		w := &worker{nodeProcess: &nodeProcess{settings: &settings{httpSettings: httpSettings{advertise: advertise}}}, listeners: listeners{listener: listener}}
+		w := &worker{nodeProcess: &nodeProcess{settings: &settings{advertise: advertise}}, listener: listener}
 		if got := w.advertisedAddress(); got != want {
 			t.Errorf("--advertise %q: %s, want %s", advertise, got, want)
 		}

@@ -46,7 +46,7 @@ func exampleResources() map[string]*Resource {
 }
 
 func TestSearch(t *testing.T) {
-	nodes := []cluster.NodeInfo{{ID: "Fra-1", Node: cluster.Node{Zone: "fra"}}, {ID: "ams-1", Node: cluster.Node{Zone: "ams"}}}
+	nodes := []cluster.NodeInfo{{ID: "Fra-1", Zone: "fra"}, {ID: "ams-1", Zone: "ams"}}
 	for query, want := range map[string]string{
 		"":                               "done ill nowhere over paused reported waiting well",
 		"trades":                         "well",

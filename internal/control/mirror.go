@@ -189,7 +189,7 @@ func (m *Mirror) refreshEntry(ctx context.Context, key cluster.Key) {
 	info, known := m.Snapshot.Resource(key)
 	old := m.entries[key]
 	if old != nil && (!known || old.Spec.Created != spec.Created) {
-		m.Changed = append(m.Changed, &Entry{Resource{ResourceInfo: cluster.ResourceInfo{Key: key}}, old.Spec, true})
+		m.Changed = append(m.Changed, &Entry{Resource{Key: key}, old.Spec, true})
 		delete(m.entries, key)
 		old = nil
 	}

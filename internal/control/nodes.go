@@ -79,7 +79,7 @@ func (c *Client) Nodes(ctx context.Context, s *cluster.Snapshot) ([]Node, error)
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(cordons)) {
-		nodes = append(nodes, Node{NodeInfo: cluster.NodeInfo{ID: id, State: nodeAbsent, Cordon: new(cordons[id])}})
+		nodes = append(nodes, Node{ID: id, State: nodeAbsent, Cordon: new(cordons[id])})
 	}
 	return nodes, nil
 }
@@ -112,7 +112,7 @@ func (c *Client) DownNodes(ctx context.Context, s *cluster.Snapshot) ([]Node, er
 				f.With[info.Holder]++
 			}
 		}
-		nodes = append(nodes, Node{NodeInfo: cluster.NodeInfo{ID: n.ID, State: state, Node: n.Node}, Down: f})
+		nodes = append(nodes, Node{ID: n.ID, State: state, Node: n.Node, Down: f})
 	}
 	return nodes, nil
 }

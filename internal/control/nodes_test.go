@@ -114,7 +114,7 @@ func TestFindDepartedNode(t *testing.T) {
 	s.revoke(dead)
 	s.revoke(left)
 	since := time.Date(2026, 12, 24, 3, 0, 0, 0, time.UTC)
-	s.put("claims/websocket/x", cluster.ClaimValue{Node: "alive", Arrival: cluster.Arrival{Since: since, Lost: "dead"}}, alive, 1)
+	s.put("claims/websocket/x", cluster.ClaimValue{Node: "alive", Since: since, Lost: "dead"}, alive, 1)
 	found := s.findDeparted()
 	if len(found) != 2 || found[0].ID != "dead" || found[1].ID != "left" || !found[1].Leaving || found[0].Leaving {
 		t.Fatalf("found %+v; want dead and left", found)

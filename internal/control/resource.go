@@ -290,7 +290,7 @@ func (c *Client) explainSpec(ctx context.Context, p *cluster.PendingInfo, spec c
 
 // Malformed returns the report of a key that can't be a resource.
 func Malformed(m cluster.MalformedInfo) Resource {
-	return Resource{ResourceInfo: cluster.ResourceInfo{State: StateMalformed, Error: m.Error}, Phase: Troubled, RecordedState: StateMalformed}
+	return Resource{State: StateMalformed, Error: m.Error, Phase: Troubled, RecordedState: StateMalformed}
 }
 
 // Detail returns the report of one resource and the record of its spec. view is the resource in a node's view at

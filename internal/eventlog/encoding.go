@@ -117,7 +117,6 @@ const (
 func decodeEvent(e *events.Event, value []byte) {
 	value = text.OrBytes(value)
 	var err error
-	var syntaxErr *json.SyntaxError
 	members, ok := scan.Members(value)
 	if !ok {
 		members = nil // discard the partial result
@@ -127,7 +126,7 @@ func decodeEvent(e *events.Event, value []byte) {
 		decodeEnvelope(e, members)
 	} else {
 		e.Data, e.ContentType = value, typeJSON
-		if errors.As(err, &syntaxErr) {
+		if _, ok := errors.AsType[*json.SyntaxError](err); ok {
 			e.ContentType = typeBytes
 		}
 	}

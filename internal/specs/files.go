@@ -34,8 +34,7 @@ func CheckFileName(path string) error {
 // secret.
 func ReadFile(path string, maxBytes int) ([]byte, error) {
 	b, err := readChecked(path, maxBytes)
-	var at *fs.PathError
-	if errors.As(err, &at) {
+	if at, ok := errors.AsType[*fs.PathError](err); ok {
 		err = fmt.Errorf("open %s: %w", mask.File(path), at.Err)
 	}
 	return b, err

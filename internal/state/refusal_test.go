@@ -25,7 +25,7 @@ type refusingStore struct {
 
 func newRefusingStore() *refusingStore {
 	memory := clustertest.NewMemory(1)
-	return &refusingStore{slowStore: slowStore{client: memory.Client("a")}, memory: memory}
+	return &refusingStore{client: memory.Client("a"), memory: memory}
 }
 
 func (s *refusingStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {

@@ -2,6 +2,7 @@ package httppoll
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
@@ -14,10 +15,8 @@ type jsonPath []string
 // UnmarshalText parses a path.
 func (p *jsonPath) UnmarshalText(b []byte) error {
 	*p = strings.Split(string(b), ".")
-	for _, name := range *p {
-		if name == "" {
-			return fmt.Errorf(`read path %q: write names separated by dots, with * as a wildcard, such as "items.*.updated"`, b)
-		}
+	if slices.Contains(*p, "") {
+		return fmt.Errorf(`read path %q: write names separated by dots, with * as a wildcard, such as "items.*.updated"`, b)
 	}
 	return nil
 }

@@ -61,7 +61,7 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 		return err
 	}
 	stamp := control.NewStamp(c)
-	empty := record{Hashes: hashVersion, progress: progress{Skipping: true}, Account: stamp}
+	empty := record{Hashes: hashVersion, Skipping: true, Account: stamp}
 	s.window, s.record = newDedupeWindow(s.spec.Dedupe), empty
 	for _, r := range records {
 		switch {

@@ -125,7 +125,7 @@ func runConnection(ctx context.Context, c *pipeline.Connector, t *redisconn.Targ
 	dial func(context.Context) (*redisconn.Conn, error), use func(*redisconn.Conn) error,
 ) *pipeline.Failure {
 	server := t.String()
-	release, cause := c.Admit(ctx, pipeline.Attempt{Attempt: limit.Attempt{Timeout: time.Duration(t.DialTimeout)}, Server: server, Limit: connectLimit})
+	release, cause := c.Admit(ctx, pipeline.Attempt{Timeout: time.Duration(t.DialTimeout), Server: server, Limit: connectLimit})
 	if cause != nil {
 		return cause
 	}

@@ -25,7 +25,7 @@ var listWriters = map[string]func(*testing.T, *rig, *control.Client) listWriter{
 		return func(specs map[string]string) bool {
 			var wanted []control.Wanted
 			for id, spec := range specs {
-				wanted = append(wanted, control.Wanted{Key: cluster.Key{Kind: "websocket", ID: id}, Spec: []byte(spec)})
+				wanted = append(wanted, control.Wanted{Kind: "websocket", ID: id, Spec: []byte(spec)})
 			}
 			plan, refused := c.PlanApply(t.Context(), wanted, control.ApplyOptions{Owner: "o", Prune: true, MaxRemoval: 1})
 			if refused == nil {

@@ -53,8 +53,8 @@ func (l *lane) nextTransaction(now time.Time) (r transaction) {
 // lastChangePerName returns only the last change of each ledger entry.
 func lastChangePerName(changes []state.Change) (last []state.Change) {
 	seen := map[string]bool{}
-	for i := len(changes) - 1; i >= 0; i-- {
-		if c := changes[i]; !seen[c.Name] {
+	for _, c := range slices.Backward(changes) {
+		if !seen[c.Name] {
 			seen[c.Name] = true
 			last = append(last, c)
 		}

@@ -132,6 +132,6 @@ func (lp *loop) adoptEdit(last *cursor, added events.Position) error {
 	}
 	until, err := lp.findFirstEdit(lp.claim.Held, last.Spec)
 	s := l.history.current()
-	s.Exclusions = append(s.Exclusions, exclusion{selection: selection{After: after, Until: until, Topics: old.Topics, Types: old.Types, Filter: old.Filter}})
+	s.Exclusions = append(s.Exclusions, exclusion{After: after, Until: until, Topics: old.Topics, Types: old.Types, Filter: old.Filter})
 	return err
 }

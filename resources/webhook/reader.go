@@ -60,7 +60,7 @@ func newReader(sc *scope, l *lane, onGap func(error)) *reader {
 	}
 	return &reader{
 		scope: sc, lane: l, onGap: onGap, results: make(chan readResult, 1), pacer: limit.NewPacer(sc.ctx), cursorDue: cursorDue,
-		backoff: pacing.Backoff{Initial: 100 * time.Millisecond, Max: 30 * time.Second}, streamReading: streamReading{stream: stream},
+		backoff: pacing.Backoff{Initial: 100 * time.Millisecond, Max: 30 * time.Second}, stream: stream,
 	}
 }
 

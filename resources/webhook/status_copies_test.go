@@ -87,7 +87,7 @@ func TestPendingCopiesAreBounded(t *testing.T) {
 	log := &logBuffer{}
 	runner := &Runner{logger: slog.New(slog.NewTextHandler(log, nil))}
 	c := newCopier(&scope{Runner: runner, ctx: t.Context(), claim: cluster.Claim{Held: t.Context()}, spec: &spec{}})
-	e := deadCopy{Event: events.Event{Data: make([]byte, maxPendingCopyBytes/100-copyOverhead)}}
+	e := deadCopy{Data: make([]byte, maxPendingCopyBytes/100-copyOverhead)}
 	for _, test := range []struct{ started, sent int64 }{{150, 150}, {maxDeferredCopies + 150, maxDeferredCopies + 100}} {
 		var built, sent atomic.Int64
 		respond := make(chan struct{})

@@ -57,7 +57,7 @@ func TestResumeNeedsEvidence(t *testing.T) {
 			s := newStateFixture(t)
 			h := launch(t, setup{url: url, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
 			var got []string
-			for range strings.Fields(test.want) {
+			for range strings.FieldsSeq(test.want) {
 				if moves && len(got) == len(strings.Fields(first))-strings.Count(first, "x=") {
 					h.stop(cluster.ErrMoving)
 					_ = h.awaitExit()

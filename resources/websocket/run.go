@@ -179,8 +179,10 @@ func (sock *socket) openSession() (*session, *failure) {
 
 // describeAttempt returns the limits of the next attempt to connect.
 func (sock *socket) describeAttempt() pipeline.Attempt {
-	a := pipeline.Attempt{Server: httpx.HostOf(sock.baseURL()), Limit: sock.spec.ConnectLimit}
-	a.Timeout = time.Duration(sock.spec.HandshakeTimeout)
+	a := pipeline.Attempt{
+		Server: httpx.HostOf(sock.baseURL()), Limit: sock.spec.ConnectLimit,
+		Timeout: time.Duration(sock.spec.HandshakeTimeout),
+	}
 	for _, step := range sock.spec.Handshake {
 		a.Timeout = max(a.Timeout, time.Duration(step.Timeout))
 	}

@@ -92,7 +92,7 @@ func FuzzTemplate(f *testing.F) {
 		if !json.Valid(raw) || json.Unmarshal(raw, &made) != nil {
 			return
 		}
-		text, err := made.Fill(sendEnv{exprEnv: exprEnv{Data: map[string]any{}}}, nil)
+		text, err := made.Fill(sendEnv{Data: map[string]any{}}, nil)
 		if err == nil && (raw[0] == '{' || raw[0] == '[') && !json.Valid([]byte(text)) {
 			t.Errorf("%s is filled as %s, which is no JSON", raw, text)
 		}

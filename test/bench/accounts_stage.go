@@ -65,7 +65,7 @@ func startAccountStage(ctx context.Context, s *stage, nodes int, setup accountSe
 		}
 	}()
 	for i := range (s.n + maxPerProcess - 1) / maxPerProcess {
-		p := &providerProcess{Site: provider.Site{CAFile: filepath.Join(s.Dir, fmt.Sprintf("provider%d.crt", i))}}
+		p := &providerProcess{CAFile: filepath.Join(s.Dir, fmt.Sprintf("provider%d.crt", i))}
 		if p.helper, p.Address, err = startListener(roleProvider, p.CAFile, a.messagePeriod.String(), string(a.chain)); err != nil {
 			return nil, err
 		}

@@ -121,10 +121,10 @@ func (c chart) writeLegend(out *bytes.Buffer) {
 	}
 	const wide = 7.2 // approximate width of a letter
 	x := width - right
-	for i := len(c.series) - 1; i >= 0; i-- {
-		x -= wide*float64(len(c.series[i].name)) + 34
+	for i, v := range slices.Backward(c.series) {
+		x -= wide*float64(len(v.name)) + 34
 		fmt.Fprintf(out, "<line class=\"key\" x1=\"%.1f\" x2=\"%.1f\" y1=\"63\" y2=\"63\" stroke=\"%s\" stroke-width=\"3\"/>", x, x+18, colours[i%len(colours)])
-		fmt.Fprintf(out, "<text x=\"%.1f\" y=\"67\">%s</text>\n", x+24, html.EscapeString(c.series[i].name))
+		fmt.Fprintf(out, "<text x=\"%.1f\" y=\"67\">%s</text>\n", x+24, html.EscapeString(v.name))
 	}
 }
 

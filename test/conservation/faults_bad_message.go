@@ -11,16 +11,16 @@ import (
 // responses before them. Only pairs that get there are played, so every sample does.
 var badMessageFaults = []*fault{
 	{
-		name: "sink_rejects_responses", rules: rules{lossless: true, rejects: true}, omit: omitUnlessHoldingCursor,
+		name: "sink_rejects_responses", lossless: true, rejects: true, omit: omitUnlessHoldingCursor,
 		adjustSpec: func(f *feed) { f.set(object{"query": object{"limit": "2"}}) },
 		play:       func(s *stage) { s.sendAtOnce(0, 1, 1, 1, 1, 1, 0, 0) },
 	},
 	{
-		name: "sink_rejects_batches", rules: rules{lossless: true, rejects: true}, omit: omitUnlessBatching,
+		name: "sink_rejects_batches", lossless: true, rejects: true, omit: omitUnlessBatching,
 		adjustSpec: collectBatches, play: func(s *stage) { s.sendAtOnce(mixedBatch...) },
 	},
 	{
-		name: "sink_fails_after_bad_message", rules: rules{lossless: true, rejects: true}, omit: omitUnlessBatching,
+		name: "sink_fails_after_bad_message", lossless: true, rejects: true, omit: omitUnlessBatching,
 		adjustSpec: func(f *feed) { collectBatches(f); dropEarly(f); setSinkTimeout("1m")(f) },
 		play:       failAfterBadMessage,
 	},

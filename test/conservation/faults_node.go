@@ -34,7 +34,7 @@ var (
 
 // interruptRuns returns the fault in which nothing but i happens.
 func interruptRuns(i *interruption) *fault {
-	return &fault{name: i.name, rules: rules{stops: i.isPlanned}, slidesWindow: i.leavesOut, ttl: i.ttl, play: func(s *stage) {
+	return &fault{name: i.name, stops: i.isPlanned, slidesWindow: i.leavesOut, ttl: i.ttl, play: func(s *stage) {
 		s.startSpareNodes(i.spareNodes)
 		i.endRuns(s)
 	}}

@@ -16,9 +16,9 @@ type outage struct {
 }
 
 var (
-	hungSink      = &outage{name: "hung_sink", rules: rules{resends: true}, omit: omitUnbreakable, begin: breakSinksBy(breakableSink.hang)}
-	absentSink    = &outage{name: "absent_sink", rules: rules{resends: true}, omit: omitUnbreakable, begin: breakSinksBy(breakableSink.goDown)}
-	rejectingSink = &outage{name: "rejecting_sink", rules: rules{rejects: true}, omit: omitUnbreakable, begin: breakSinksBy(breakableSink.rejectAll)}
+	hungSink      = &outage{name: "hung_sink", resends: true, omit: omitUnbreakable, begin: breakSinksBy(breakableSink.hang)}
+	absentSink    = &outage{name: "absent_sink", resends: true, omit: omitUnbreakable, begin: breakSinksBy(breakableSink.goDown)}
+	rejectingSink = &outage{name: "rejecting_sink", rejects: true, omit: omitUnbreakable, begin: breakSinksBy(breakableSink.rejectAll)}
 	slowSink      = &outage{name: "slow_sink", omit: omitUnlessHTTP, begin: slowSinksDown}
 	deadSource    = &outage{name: "dead_connection", omit: omitUnlessWebSource, begin: cutSourceConnections}
 )

@@ -92,7 +92,7 @@ func TestJudgeRequiresADecidedLossToShow(t *testing.T) {
 		"running":       {record{sent: bad, status: status{Phase: "running", LastError: "1 lost"}, noticedLost: 1}, "phase"},
 		"another error": {record{sent: bad, status: status{Phase: "troubled", LastError: "EOF"}, noticedLost: 1}, "phase"},
 		"no notice":     {record{sent: bad, status: troubled}, "notice"},
-		"full buffer":   {record{sent: good, rules: rules{overflows: true}, status: troubled}, "notice"},
+		"full buffer":   {record{sent: good, overflows: true, status: troubled}, "notice"},
 		"dead letter":   {record{sent: bad, deadLetters: numberOne}, ""},
 		"not decided":   {record{sent: good}, ""},
 	} {
@@ -119,9 +119,9 @@ func TestJudgeChecksTheSequence(t *testing.T) {
 		"swapped when read":        {record{}, "2@1.1 4@1.2 3@1.3", "above those of the message before"},
 		"swapped when sent":        {record{}, "2@1.1 4@1.3 3@1.2", "in the order of drmseq"},
 		"a gap that is overtaken":  {record{}, "2@1.1 4@1.3 0@1.2", "in the order of drmseq"},
-		"overtaken by a probe":     {record{rules: rules{rejects: true}}, "2@1.1 4@1.3 0@1.2", ""},
+		"overtaken by a probe":     {record{rejects: true}, "2@1.1 4@1.3 0@1.2", ""},
 		"sent twice":               {record{}, "2@1.1 3@1.2 3@1.2 4@1.3", "each event once"},
-		"sent twice after a fault": {record{rules: rules{resends: true}}, "2@1.1 3@1.2 3@1.2 4@1.3", ""},
+		"sent twice after a fault": {record{resends: true}, "2@1.1 3@1.2 3@1.2 4@1.3", ""},
 		"read twice":               {record{}, "2@1.1 3@1.2 3@2.1 4@2.2", "under one position"},
 		"replayed":                 {record{replays: true}, "2@1.1 3@1.2 3@2.1 4@2.2", ""},
 		"replayed from the start":  {record{replays: true, warmUp: 1}, "1@1.1 1@2.1 2@2.2 3@2.3 4@2.4", "stored position"},
@@ -145,7 +145,7 @@ func TestJudgeChecksTheSequence(t *testing.T) {
 }
 
 func TestFeedChecksContentAndDestination(t *testing.T) {
-	f := &feed{pair: pair{sink: &sinkType{destination: "{id}.{data.part}"}}, id: "x", journal: newJournal()}
+	f := &feed{sink: &sinkType{destination: "{id}.{data.part}"}, id: "x", journal: newJournal()}
 	f.record.delivered = map[int]bool{}
 	must(t, f.journal.add([]int{0}, nil))
 	for _, c := range []struct{ destination, sender, want string }{

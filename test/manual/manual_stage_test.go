@@ -130,7 +130,7 @@ func (s *stage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if websocket.IsWebSocketUpgrade(r) {
 		if conn, err := (&websocket.Upgrader{Subprotocols: []string{"bearer"}}).Upgrade(w, r, nil); err == nil {
 			defer conn.Close()
-			s.sockets <- &socket{serviceConn: serviceConn{conn: conn}, stage: s, opening: r}
+			s.sockets <- &socket{conn: conn, stage: s, opening: r}
 			<-s.t.Context().Done()
 		}
 		return

@@ -91,8 +91,7 @@ func (l *serviceConn) read() (code int) {
 	defer close(l.gone)
 	for {
 		_, data, err := l.conn.ReadMessage()
-		var closed *websocket.CloseError
-		if errors.As(err, &closed) {
+		if closed, ok := errors.AsType[*websocket.CloseError](err); ok {
 			return closed.Code
 		}
 		if err != nil {

@@ -18,7 +18,7 @@ import (
 // The addresses of a name share the connect timeout, and the lookup is added to the time limit of the turn.
 func TestDialAfterLookup(t *testing.T) {
 	dnstest.Start(t, map[string][]string{"two.example": {"127.0.0.1 127.0.0.2"}})
-	turn := &Turn{window: NewWindow(1, 1, nil), Attempt: Attempt{Timeout: 2 * time.Hour}}
+	turn := &Turn{window: NewWindow(1, 1, nil), Timeout: 2 * time.Hour}
 	expired := errors.New("expired")
 	ctx := WithConnectTimeout(turn.Bind(t.Context()), turn.Timeout, expired)
 	defer ctx.Cancel()

@@ -88,7 +88,7 @@ func (w *Window) Track(ctx context.Context, h *History) *Turn {
 	if timeout == nil {
 		return nil
 	}
-	t := &Turn{window: w, Attempt: Attempt{Timeout: timeout.length, History: h}}
+	t := &Turn{window: w, Timeout: timeout.length, History: h}
 	t.Begin(ctx)
 	return t
 }

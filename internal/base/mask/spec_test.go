@@ -71,7 +71,7 @@ var maskedSpecs = map[string]string{
 
 // splitCase returns the spec of a key of maskedSpecs, as it is written and as it is shown.
 func splitCase(marked string) (spec, shown string) {
-	for _, part := range strings.Split(marked, "»") {
+	for part := range strings.SplitSeq(marked, "»") {
 		before, value, isSecret := strings.Cut(part, "«")
 		if spec, shown = spec+before+value, shown+before; isSecret {
 			shown += Placeholder

@@ -10,6 +10,7 @@ package text
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf16"
@@ -123,10 +124,8 @@ func SplitList(s string) (items []string) {
 // characters are only in its strings. Invalid UTF-8 becomes U+FFFD.
 func EscapeControls(s string, keep ...rune) string {
 	hidden := func(r rune) bool {
-		for _, k := range keep {
-			if r == k {
-				return false
-			}
+		if slices.Contains(keep, r) {
+			return false
 		}
 		return !unicode.IsPrint(r)
 	}

@@ -141,7 +141,7 @@ func (tl *timeline) initialEntry() *entry {
 			}
 		}
 	}
-	b := &entry{cause: cause{what: Began}, id: tl.startRev, rev: tl.startRev, at: tl.startTime, last: tl.startTime}
+	b := &entry{what: Began, id: tl.startRev, rev: tl.startRev, at: tl.startTime, last: tl.startTime}
 	for _, path := range slices.Sorted(maps.Keys(then)) {
 		if holder := then[path]; holder != (nodeName{}) {
 			b.moves = append(b.moves, move{resource: path, from: holder, to: holder, at: tl.startTime, rev: tl.startRev, gap: noGap})

@@ -31,7 +31,7 @@ func TestBoard(t *testing.T) {
 	at := time.Date(2026, 11, 24, 8, 0, 0, 0, time.UTC)
 	n.info = cluster.ClusterInfo{Rev: 1<<53 + 1, Resources: 4}
 	n.add(cluster.ResourceInfo{Key: ws("moved"), State: control.StateHeld, Holder: "b", Epoch: 7, Weight: 3})
-	n.addRecord("claims/websocket/moved", 7, cluster.ClaimValue{Node: "b", Arrival: cluster.Arrival{Since: at, Lost: "a", Gap: cluster.Duration(37 * time.Millisecond)}})
+	n.addRecord("claims/websocket/moved", 7, cluster.ClaimValue{Node: "b", Since: at, Lost: "a", Gap: cluster.Duration(37 * time.Millisecond)})
 	n.add(cluster.ResourceInfo{Key: ws("ill"), State: control.StateHeld, Holder: "b", Epoch: 8, Weight: 1})
 	n.addRecord("claims/websocket/ill", 9, cluster.ClaimValue{Node: "c", From: "b"}) // newer than the view
 	n.addRecord("status/websocket/ill", 8, cluster.Status{Node: "b", State: "backing_off", Error: "<b>refused</b>", Since: at})
@@ -86,8 +86,8 @@ func visitWebPage(t *testing.T, permissions, path, password string, readOnly boo
 	}
 	n := newNode()
 	n.info = cluster.ClusterInfo{Resources: 1, Nodes: []cluster.NodeInfo{
-		{ID: "b", State: "ready", Node: cluster.Node{Address: "10.0.0.2:7376"}},
-		{ID: "c", State: "ready", Node: cluster.Node{Address: "evil; script-src *"}},
+		{ID: "b", State: "ready", Address: "10.0.0.2:7376"},
+		{ID: "c", State: "ready", Address: "evil; script-src *"},
 	}}
 	n.add(cluster.ResourceInfo{Key: ws("a"), State: "held", Holder: "b", Error: "<script>alert(1)</script>"})
 	handler := New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a", Access: access, Environment: page.Environment{Name: "production", Colour: "red"}})
@@ -129,7 +129,7 @@ func TestPage(t *testing.T) {
 // An upgrade must not show messages to everybody who reaches a read-only node.
 func TestOpenReadOnlyNodeRefusesTails(t *testing.T) {
 	n, answer := newNode(), httptest.NewRecorder()
-	access := &Access{AccessOptions: AccessOptions{ReadOnly: true}}
+	access := &Access{ReadOnly: true}
 	New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a", Access: access}).
 		ServeHTTP(answer, newLocalRequest(t.Context(), http.MethodGet, "http://localhost/v1/resources/websocket/a/tail", nil))
 	if answer.Code != http.StatusForbidden {

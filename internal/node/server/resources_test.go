@@ -22,7 +22,7 @@ func TestCluster(t *testing.T) {
 	n := newNode()
 	n.info = cluster.ClusterInfo{
 		Self: "a", Rev: 1<<53 + 1, Resources: 4, Held: 3,
-		Nodes:    []cluster.NodeInfo{{ID: "a", State: "ready", Held: 3, Load: 3, Node: cluster.Node{Term: 9, Kinds: []string{"websocket"}}}},
+		Nodes:    []cluster.NodeInfo{{ID: "a", State: "ready", Held: 3, Load: 3, Term: 9, Kinds: []string{"websocket"}}},
 		Pending:  map[string]cluster.Unheld{"kind": {Count: 1, Oldest: time.Unix(0, 0).UTC()}},
 		Examples: []cluster.PendingInfo{{Key: ws("x"), Reason: "kind", Detail: "no node runs it"}},
 	}
@@ -48,7 +48,7 @@ func TestPages(t *testing.T) {
 	for i := range 10 {
 		n.add(cluster.ResourceInfo{Key: ws(fmt.Sprint("r", i)), State: "held", Epoch: 5, SpecRev: 4, Holder: "b"})
 	}
-	n.add(cluster.ResourceInfo{Key: cluster.Key{Kind: "redis", ID: "q+1"}, State: "pending"})
+	n.add(cluster.ResourceInfo{Kind: "redis", ID: "q+1", State: "pending"})
 	for query, sizes := range map[string][]int{
 		"limit=4":                {4, 4, 3},
 		"limit=11":               {11},

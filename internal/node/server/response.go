@@ -35,8 +35,7 @@ func (s *server) writeError(w http.ResponseWriter, err error) {
 		return
 	}
 	var p httpError
-	var stale *cluster.Stale
-	if errors.As(err, &stale) { // logged once already
+	if stale, ok := errors.AsType[*cluster.Stale](err); ok { // logged once already
 		p = httpError{http.StatusServiceUnavailable, stale.Error()}
 	} else if _, unknown := errors.AsType[*control.UnknownNodeError](err); unknown {
 		p = httpError{http.StatusNotFound, err.Error()}

@@ -71,13 +71,13 @@ func TestSend(t *testing.T) {
 	})
 	at := func(holder *sender) string { return strings.TrimPrefix(holder.url, "http://") }
 	addr := func(id, holder, address string) {
-		a.add(cluster.ResourceInfo{Key: cluster.Key{Kind: webSocketKind, ID: id}, Holder: holder, Address: address})
+		a.add(cluster.ResourceInfo{Kind: webSocketKind, ID: id, Holder: holder, Address: address})
 	}
 	for id := range b.errs {
 		addr(id, "node-b", at(b))
 	}
 	addr("gone", "node-b", at(b)) // in a's view; in b's view, a holds it
-	b.add(cluster.ResourceInfo{Key: cluster.Key{Kind: webSocketKind, ID: "gone"}, Holder: "node-a", Address: at(a)})
+	b.add(cluster.ResourceInfo{Kind: webSocketKind, ID: "gone", Holder: "node-a", Address: at(a)})
 	addr("pending", "", "")
 	addr("lost", "node-c", "127.0.0.1:1")
 	for _, c := range []struct {

@@ -19,7 +19,7 @@ func TestTailFollowsTheHolder(t *testing.T) {
 		key, began := cluster.Key{Kind: "websocket", ID: "feed"}, time.Now()
 		nodes := map[string]*server{}
 		for _, id := range []string{"a", "b"} {
-			nodes[id] = &server{Options: Options{Node: id, Rates: rates.New(id, nil)}}
+			nodes[id] = &server{Node: id, Rates: rates.New(id, nil)}
 			nodes[id].Rates.MessageKinds = []string{key.Kind}
 		}
 		receive := func(after time.Duration, node string, epoch int64, text string) {

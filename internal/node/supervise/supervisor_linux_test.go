@@ -40,8 +40,8 @@ func TestALogThatHangsDelaysNoKill(t *testing.T) {
 	reportPipe, worker := openReportPipe(t)
 	worker.Report(cluster.Guarded{Term: 1, Named: 1, Live: []cluster.Span{{}}, Deadline: 1})
 	s := &supervisor{
-		Options: Options{Log: slog.New(hungLog{slog.DiscardHandler, dead}), Store: clustertest.NewMemory(1).Client("a")},
-		clock:   lease.Boottime, reportPipe: reportPipe, worker: &Child{PID: sleep.Process.Pid, handle: sleep.Process},
+		Log: slog.New(hungLog{slog.DiscardHandler, dead}), Store: clustertest.NewMemory(1).Client("a"),
+		clock: lease.Boottime, reportPipe: reportPipe, worker: &Child{PID: sleep.Process.Pid, handle: sleep.Process},
 	}
 	looked := make(chan struct{})
 	go func() {

@@ -15,7 +15,7 @@ func TestAFrozenWorkerLastRanAtItsLastRenewal(t *testing.T) {
 		const now, ended = cluster.Instant(time.Hour), 10 * time.Millisecond
 		s := &supervisor{clock: func() cluster.Instant { return now }}
 		for renewed, want := range map[time.Duration]time.Duration{400 * time.Millisecond: ended, 5 * time.Second: 5 * time.Second} {
-			g := &nodeState{Guarded: cluster.Guarded{Renewed: now.Add(-renewed)}}
+			g := &nodeState{Renewed: now.Add(-renewed)}
 			if got := s.sinceLastRun(g, time.Now().Add(-ended)); got != want {
 				t.Errorf("a worker that renewed %v ago last ran %v ago, want %v", renewed, got, want)
 			}

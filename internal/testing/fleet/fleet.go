@@ -394,10 +394,8 @@ func addressIfWorkerOf(value []byte, supervisor int) (address string, ok bool) {
 	if json.Unmarshal(value, &node) != nil {
 		return "", false
 	}
-	for _, child := range childrenOf(supervisor) {
-		if child == node.Life.PID {
-			return node.Address, true
-		}
+	if slices.Contains(childrenOf(supervisor), node.Life.PID) {
+		return node.Address, true
 	}
 	return "", false
 }

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"net"
 	"os"
+	"slices"
 	"time"
 )
 
@@ -77,9 +78,9 @@ func addTLS(l net.Listener, chain Chain, caFile string) (_ net.Listener, err err
 	}
 	templates := chain.newTemplates()
 	var signed [][]byte // from the leaf to the root
-	for i := len(templates) - 1; i >= 0; i-- {
+	for i, template := range slices.Backward(templates) {
 		issuer := max(i-1, 0)
-		der, err := x509.CreateCertificate(rand.Reader, templates[i], templates[issuer], keys[i].Public(), keys[issuer])
+		der, err := x509.CreateCertificate(rand.Reader, template, templates[issuer], keys[i].Public(), keys[issuer])
 		if err != nil {
 			return nil, err
 		}

@@ -105,7 +105,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	l := r.Context().Value(linkKey{}).(*link)
-	c := &conn{Conn: Conn{Resource: r.PathValue("resource"), Epoch: epoch}, link: l, handshake: l.received.Load()}
+	c := &conn{Resource: r.PathValue("resource"), Epoch: epoch, link: l, handshake: l.received.Load()}
 	if !s.admit(c) {
 		http.Error(w, "this epoch is over", http.StatusConflict)
 		return

@@ -65,7 +65,7 @@ func TestGuardClassifiesAddresses(t *testing.T) {
 
 // No flag allows the address at which a cloud serves metadata or credentials. Nothing is dialed.
 func TestNoFlagAllowsMetadata(t *testing.T) {
-	for _, address := range strings.Fields(`168.63.129.16 ::ffff:168.63.129.16 64:ff9b::a83f:8110 100.96.0.96 192.0.0.192
+	for address := range strings.FieldsSeq(`168.63.129.16 ::ffff:168.63.129.16 64:ff9b::a83f:8110 100.96.0.96 192.0.0.192
 		169.254.170.23 169.254.0.23 169.254.42.42 fe80::a9fe:a9fe
 		fd00:ec2::23 fd20:ce::254 fd00:c1::a9fe:a9fe fd00:100::100:200 fd00:a9fe:a9fe::1 fd00:42::42`) {
 		if (&Guard{AllowLoopback: true, AllowPrivate: true}).blockReason(netip.AddrPortFrom(netip.MustParseAddr(address), 80)) == "" {

@@ -20,8 +20,7 @@ import (
 // withPosition reformats an error of the expression library, which spans several lines, as one line that ends with the
 // position.
 func withPosition(err error) error {
-	var at *file.Error
-	if errors.As(err, &at) {
+	if at, ok := errors.AsType[*file.Error](err); ok {
 		at.Message = strings.Replace(at.Message, "unexpected token EOF", "unexpected end of the expression", 1)
 		return fmt.Errorf("%s (line %d, column %d of the expression)", at.Message, at.Line, at.Column+1)
 	}

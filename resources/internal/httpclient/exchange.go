@@ -199,8 +199,7 @@ func isCertificateAlert(err error) bool {
 // newError returns an *Error for a request to the URL to. It unwraps a url.Error, which would show the whole URL with
 // its secrets.
 func (p *Poster) newError(to string, err error, sent bool) error {
-	var urlErr *url.Error
-	if errors.As(err, &urlErr) {
+	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err
 	}
 	return &Error{URL: p.target.Secrets.RedactURL(to), Err: egress.ExplainTLS(err), Sent: sent}

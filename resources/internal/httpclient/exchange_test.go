@@ -194,7 +194,7 @@ func TestEarlyAnswerOverHTTP2(t *testing.T) {
 		t.Cleanup(s.Close)
 		p := open(t, s.URL, `, "connection": "reuse"`, egress.Network{})
 		p.pool.reused.DialTLSContext = func(ctx context.Context, _, addr string) (net.Conn, error) {
-			d := &dialer{connSettings: connSettings{TLS: egress.TLS{InsecureSkipVerify: true}}}
+			d := &dialer{TLS: egress.TLS{InsecureSkipVerify: true}}
 			return d.startTLS(ctx, &socket{Conn: client}, addr)
 		}
 		if a, err := p.Post(t.Context(), Message{Body: make([]byte, size)}); err != nil || !a.Accepted || read.Load() != size {

@@ -32,7 +32,7 @@ func openFlood(t *testing.T) (*Poster, *atomic.Int64) {
 	t.Cleanup(func() { _ = client.Close(); s.Close() })
 	p := open(t, s.URL, "", egress.Network{})
 	dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
-		d := &dialer{connSettings: connSettings{TLS: egress.TLS{InsecureSkipVerify: true}}}
+		d := &dialer{TLS: egress.TLS{InsecureSkipVerify: true}}
 		return d.startTLS(ctx, &socket{Conn: client}, addr)
 	}
 	p.pool.streams.DialTLSContext, p.pool.fetches.DialTLSContext = dial, dial

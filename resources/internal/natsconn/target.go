@@ -44,7 +44,7 @@ func (t *Target) Check() error {
 // checkURL validates each URL in the list and checks that all have the same scheme.
 func (t *Target) checkURL() error {
 	scheme := ""
-	for _, raw := range strings.Split(t.URL, ",") {
+	for raw := range strings.SplitSeq(t.URL, ",") {
 		u, err := url.Parse(raw)
 		if err == nil && u.User != nil {
 			return specs.Wrong("url", "contains a user or password, which logs would show; put them into auth")

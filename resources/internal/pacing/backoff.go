@@ -114,10 +114,8 @@ type Pauses struct {
 // Pauses returns the backoff state after the given number of consecutive failures.
 func (r *Reconnect) Pauses(failures int) Pauses {
 	return Pauses{
-		Backoff: Backoff{
-			Initial: time.Duration(r.Initial), Max: time.Duration(r.Max), Multiplier: r.Multiplier, Jitter: r.Jitter,
-			StableAfter: time.Duration(r.StableAfter), Failures: failures,
-		},
+		Initial: time.Duration(r.Initial), Max: time.Duration(r.Max), Multiplier: r.Multiplier, Jitter: r.Jitter,
+		StableAfter: time.Duration(r.StableAfter), Failures: failures,
 		onAuthFailure: time.Duration(r.OnAuthFailure),
 	}
 }

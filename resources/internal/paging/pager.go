@@ -13,7 +13,6 @@ import (
 	"github.com/drm-cluster/drm/internal/specs/secrets"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
-	"github.com/drm-cluster/drm/resources/internal/placeholder"
 	"github.com/drm-cluster/drm/resources/internal/polling"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
@@ -51,7 +50,7 @@ type Page struct {
 // Begin returns a Pager at the first page. hidden gets what is computed from secrets. The error is a *polling.Trouble.
 func (p *Plan) Begin(cursor string, began time.Time, hidden *secrets.Set) (pg *Pager, err error) {
 	pg = &Pager{plan: p, hidden: hidden, Number: 1, Cursor: cursor}
-	pg.first, err = pg.buildRequest(Env{Common: placeholder.Common{Time: began}, PollTime: began, Cursor: cursor, Page: 1})
+	pg.first, err = pg.buildRequest(Env{Time: began, PollTime: began, Cursor: cursor, Page: 1})
 	if err != nil {
 		return nil, &polling.Trouble{State: control.StateBackingOff, Err: fmt.Errorf("poll: %w", err)}
 	}

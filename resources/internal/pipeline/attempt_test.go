@@ -26,7 +26,7 @@ func TestConnectLimitHoldsAfterAStall(t *testing.T) {
 		for range cap(begins) {
 			all.Go(func() {
 				a := Attempt{
-					Attempt: limit.Attempt{Timeout: time.Minute}, Limit: pacing.ConnectLimit{Rate: specs.Rate{N: rate, Per: time.Second}, Burst: burst},
+					Timeout: time.Minute, Limit: pacing.ConnectLimit{Rate: specs.Rate{N: rate, Per: time.Second}, Burst: burst},
 					Show: func(state string, reason error) {
 						if reason != nil {
 							t.Errorf("want %s without an error, got %v", state, reason)
@@ -82,7 +82,7 @@ func TestSkippedRetryKeepsItsError(t *testing.T) {
 			all.Go(func() {
 				c := &Connector{Kind: &s.kind, Reporter: s}
 				for range 2 {
-					if _, f := c.Admit(t.Context(), Attempt{Attempt: limit.Attempt{Timeout: time.Second, Continuous: true}}); f == nil {
+					if _, f := c.Admit(t.Context(), Attempt{Timeout: time.Second, Continuous: true}); f == nil {
 						time.Sleep(time.Second)
 						c.EndTurn(NewFailure(RetryBackoff, "no greeting"))
 					} else if strings.HasPrefix(f.Error(), "no greeting; the retry was not attempted") {

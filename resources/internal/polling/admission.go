@@ -32,8 +32,8 @@ func (x *exchange) admit(ctx context.Context) (disconnect func(), err error) {
 	}
 	isContinuous := !x.isStreaming() && time.Duration(x.spec.Interval) <= maxContinuousInterval
 	disconnect, f := x.connector.Admit(ctx, pipeline.Attempt{
-		Attempt: limit.Attempt{Timeout: time.Duration(x.spec.Timeout), Continuous: isContinuous},
-		Server:  httpx.HostOf(x.URL), Limit: x.stream.ConnectLimit, Prepare: x.prepare, Retract: func() { x.releaseHost() },
+		Timeout: time.Duration(x.spec.Timeout), Continuous: isContinuous,
+		Server: httpx.HostOf(x.URL), Limit: x.stream.ConnectLimit, Prepare: x.prepare, Retract: func() { x.releaseHost() },
 	})
 	if f == nil {
 		return disconnect, nil

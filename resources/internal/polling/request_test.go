@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"runtime"
@@ -81,7 +82,7 @@ func respondRaw(t *testing.T, w http.ResponseWriter, answer string) {
 func TestUnconditional(t *testing.T) {
 	s := serve(t, func(http.ResponseWriter, *http.Request) {})
 	p, _ := open(t, s.URL, `, "conditional": false`)
-	if _, err := p.Ask(t.Context(), Question{URL: s.URL, Validators: Validators{ETag: "a", LastModified: "b"}}); err != nil {
+	if _, err := p.Ask(t.Context(), Question{URL: s.URL, ETag: "a", LastModified: "b"}); err != nil {
 		t.Fatal(err)
 	}
 	if h := s.lastHeader(); h.Get("If-None-Match")+h.Get("If-Modified-Since") != "" {
@@ -210,9 +211,7 @@ func TestRefused(t *testing.T) {
 		{304, nil, control.StateBackingOff, "304", 0},
 	} {
 		s := serve(t, func(w http.ResponseWriter, _ *http.Request) {
-			for name, values := range test.header {
-				w.Header()[name] = values
-			}
+			maps.Copy(w.Header(), test.header)
 			w.WriteHeader(test.status)
 		})
 		p, results := open(t, s.URL, `, "success_status": ["200", "304"]`)

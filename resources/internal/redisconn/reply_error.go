@@ -47,8 +47,7 @@ func toReplyError(err error) error {
 
 // Code returns the first word of an error reply, such as NOPERM, or "" if err is not an error reply.
 func Code(err error) string {
-	var reply *ReplyError
-	if errors.As(toReplyError(err), &reply) {
+	if reply, ok := errors.AsType[*ReplyError](toReplyError(err)); ok {
 		return reply.Code
 	}
 	return ""

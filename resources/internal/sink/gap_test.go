@@ -23,7 +23,7 @@ func TestRawGapIsMarked(t *testing.T) {
 	if got := string(newEvent("t", messages[1]).Data); got != want {
 		t.Errorf("the event has the data %s, want %s", got, want)
 	}
-	m, err := (&natsTarget{spec: &natsSpec{remoteSpec: remoteSpec{commonSpec: commonSpec{Format: formatRaw}}}}).newMsg(messages[1], "s")
+	m, err := (&natsTarget{spec: &natsSpec{Format: formatRaw}}).newMsg(messages[1], "s")
 	if err != nil || m.Header.Get(gapHeader) != "true" || string(m.Data) != want {
 		t.Errorf("the NATS message has %v and %s (%v), want the header and %s", m.Header, m.Data, err, want)
 	}

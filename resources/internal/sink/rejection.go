@@ -125,7 +125,7 @@ func (d *delivery[T]) recordPlaces(rejected []Message) {
 // their place.
 func (d *delivery[T]) replaceWithGap(messages []Message) Message {
 	last, firstSeq := messages[len(messages)-1], d.places[messages[0].Seq].firstSeq
-	covering := gap{Gap: Gap{From: last.Time}}
+	covering := gap{From: last.Time}
 	for _, m := range messages {
 		next := Gap{From: d.places[m.Seq].since, To: m.Time, Reason: fmt.Sprintf("the sink did not accept message %s: %v", m.ID, d.reason)}
 		if isGap(m) {

@@ -134,7 +134,7 @@ func (b *Buffer[T]) dropItem(e *element[T]) *gap {
 	} else {
 		b.owner.Dropped(metrics.DropBufferFull, 1)
 	}
-	return &gap{Gap: Gap{From: b.findStart(e), To: e.at}, dropped: 1, seqCount: 1}
+	return &gap{From: b.findStart(e), To: e.at, dropped: 1, seqCount: 1}
 }
 
 // dropNewest queues a gap in place of e. It passes on a copy, so that e does not escape to the heap.

@@ -123,8 +123,7 @@ func tryListen(address, flag string, others []net.Listener) (net.Listener, error
 	if err == nil {
 		return listener, nil
 	}
-	var system syscall.Errno
-	if errors.As(err, &system) {
+	if system, ok := errors.AsType[syscall.Errno](err); ok {
 		err = system // the wrapping error only repeats the address
 	}
 	return nil, fmt.Errorf("%s: %w; stop the process that uses it, or choose another address with --%s (port 0 picks a free port)",

@@ -63,7 +63,7 @@ func (d document) Parts() (parts []documentPart) {
 	dec := json.NewDecoder(bytes.NewReader(d.JSON))
 	_, _ = dec.Token() // the opening bracket
 	for dec.More() {
-		part := documentPart{document: document{source: d.source, positions: d.positions}}
+		part := documentPart{source: d.source, positions: d.positions}
 		if d.IsObject() {
 			name, _ := dec.Token() // the JSON is valid
 			part.Name, _ = name.(string)

@@ -214,7 +214,7 @@ func (r *Reader) Wanted() (wanted []control.Wanted, skipped map[cluster.Key]stri
 			errs = append(errs, v.asError())
 		case !v.Skipped:
 			guessed := !v.named && !slices.Contains(r.CustomKinds, v.Kind)
-			wanted = append(wanted, control.Wanted{Key: cluster.Key{Kind: v.Kind, ID: v.ID}, Spec: v.spec, File: v.File, KindFromDir: guessed})
+			wanted = append(wanted, control.Wanted{Kind: v.Kind, ID: v.ID, Spec: v.spec, File: v.File, KindFromDir: guessed})
 		case filepath.Ext(v.File) != ".md" && !strings.HasSuffix(v.File, "~"):
 			key := keyOfFile(v.File)
 			key.ID = strings.TrimPrefix(key.ID, ".")
