@@ -18,7 +18,7 @@ import (
 // withEnds returns r as net/http passes it on from a connection between the two addresses.
 func withEnds(r *http.Request, from string, to net.Addr) *http.Request {
 	r.RemoteAddr = from
-	return r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, to)) //nolint:forbidigo // as net/http does
+	return r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, to))
 }
 
 // newLocalRequest returns a request of a loopback client.
