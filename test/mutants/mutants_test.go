@@ -62,7 +62,7 @@ func mutants() []mutant {
 		serverMutants, sinkMutants, stateMutants, superviseMutants, trimMutants, webhookMutants,
 		jetStreamMutants, lossMutants, dialMutants, withholdMutants,
 		websocketMutants, sampleMutants, overloadMutants, isolationMutants, workMutants,
-		badMessageMutants, busyMutants,
+		badMessageMutants, busyMutants, exposureMutants,
 	)
 }
 
