@@ -22,7 +22,7 @@ type Config struct {
 	// TTL of at least TTLForSlack. If it is negative, this node's resources are taken over only after its leases have
 	// expired.
 	Slack        time.Duration
-	DrainTimeout time.Duration // time limit for hand-offs when leaving; default 20 s
+	DrainTimeout time.Duration // time limit for hand-offs when leaving, and for a feed's planned stop; default 20 s
 	// StopGrace is how much longer than usual a runner may take over a planned stop, while Claim.Held lasts. Until then
 	// the runner is not reported as stuck, and a leaving node keeps renewing its leases, also after DrainTimeout.
 	StopGrace time.Duration

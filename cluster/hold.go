@@ -35,6 +35,7 @@ type hold struct {
 	nextRequestAt Instant     // no request before this time, because the last one failed
 	retry         *retryState // may be shared: modify it through mutableRetry
 	move          *move       // the queued or begun hand-off; nil: none
+	leftover      *leftover   // the buffer of the last run, until the next one starts; usually nil
 	stored        storedState
 
 	specChanged    bool // a newer valid spec is waiting for the run to end
@@ -318,7 +319,7 @@ func (l *Loop) advanceStopped(h *hold, now Instant) {
 	case h.outcomeUnrecorded():
 		l.recordOutcome(h, now)
 	case l.awaitsCheck(h.key):
-	case h.isMoving() && !h.move.to.acceptsWork():
+	case h.isMoving() && (!h.move.to.acceptsWork() || h.keepsBuffer() && !l.mustLeave(h)):
 		h.move = nil
 		l.markDirty(h)
 	case h.isMoving():
@@ -384,6 +385,7 @@ func (l *Loop) dropHold(h *hold, now Instant) {
 		h.lease.emptySince = now
 	}
 	h.move = nil
+	h.discardLeftover()
 	delete(l.holds, h.key)
 }
 

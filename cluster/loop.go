@@ -393,6 +393,9 @@ func (l *Loop) closeTerm(batches chan Batch, unfollow context.CancelFunc) {
 	})
 	l.emit(Event{Type: TermEnded, Term: l.term.id, Reason: l.end.reason, Err: errors.Join(l.end.err, err)})
 	l.registered, l.planned = false, false
+	for _, h := range l.holds {
+		h.discardLeftover()
+	}
 	l.holds = map[Key]*hold{}
 }
 

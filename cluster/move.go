@@ -605,38 +605,37 @@ func (l *Loop) mayRebalance(h *hold, now Instant) bool {
 	return false
 }
 
-// mustStop reports whether the run of h has to end by an operator's decision: a drain, a shutdown, a removal, a
-// restart, an edit, or required labels that this node lacks.
-func (l *Loop) mustStop(h *hold) bool {
+// mustLeave reports whether an operator wants h off this node: by a drain, a shutdown, a removal, a pause, or required
+// labels that this node lacks.
+func (l *Loop) mustLeave(h *hold) bool {
 	me, c := l.view.peer(l.cfg.Self.ID), h.slot.class
-	return l.leaving || me == nil || me.draining || l.releaseReason(h) != nil || h.specChanged || h.run.restart ||
-		c != nil && me.countLabels(c.requires) < len(c.requires)
+	return l.leaving || me == nil || me.draining || l.releaseReason(h) != nil || c != nil && me.countLabels(c.requires) < len(c.requires)
 }
+
+// mustStop reports whether the run of h has to end by an operator's decision, which may also be a restart or an edit.
+func (l *Loop) mustStop(h *hold) bool { return l.mustLeave(h) || h.specChanged || h.run.restart }
 
 // judgeMove returns whether h may move now. It asks the run only if the move is optional.
 func (l *Loop) judgeMove(h *hold) stall.Verdict {
-	if h.run == nil || l.mustStop(h) || h.cannotRunHere() {
+	switch {
+	case l.mustLeave(h):
+		return stall.Move
+	case h.keepsBuffer():
+		return stall.Stay
+	case h.run == nil || l.mustStop(h) || h.cannotRunHere():
 		return stall.Move
 	}
 	return h.run.guard.JudgeMove()
 }
 
 // prepareMove reports whether the run of h may be stopped for its move, which may have been queued before its sink
-// failed. It gives the run time for a flush if it needs that.
+// failed.
 func (l *Loop) prepareMove(h *hold) bool {
 	verdict := l.judgeMove(h)
 	if verdict == stall.MoveWhenEmpty {
-		h.run.flushes = true
-		h.run.guard.BeginFlush()
+		h.run.guard.SetStop(stall.Stop{IsOptional: true})
 	}
 	return verdict != stall.Stay
-}
-
-// limitFlush ends the flush for an optional move after stall.MaxFlush, or when an operator is waiting for the run.
-func (l *Loop) limitFlush(h *hold, now Instant) {
-	if r := h.run; r != nil && r.flushes && (now.Sub(r.stopAt) >= stall.MaxFlush || l.mustStop(h)) {
-		r.guard.EndFlush()
-	}
 }
 
 // queueMove queues m until beginMoves can start it.
@@ -649,8 +648,8 @@ func (l *Loop) queueMove(m move) {
 // keeps running, so waiting causes no downtime. Only the front of each queue is examined.
 func (l *Loop) beginMoves(now Instant) {
 	m := &l.moves
-	m.begun = slices.DeleteFunc(m.begun, func(b *move) bool {
-		return b.landedRev == 0 && b.hold.move != b || b.landedRev != 0 && b.landedRev <= l.view.rev
+	m.begun = slices.DeleteFunc(m.begun, func(b *move) bool { // feeds that deliver their buffers hold up no other move
+		return b.landedRev == 0 && (b.hold.move != b || l.isFlushing(b.hold, now)) || b.landedRev != 0 && b.landedRev <= l.view.rev
 	})
 	if evacuating := l.isEvacuating(); evacuating != m.evacuating || evacuating && now >= m.nextRetargetAt {
 		m.evacuating, m.nextRetargetAt = evacuating, now.Add(tickInterval)

@@ -9,10 +9,11 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/stall"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // guardedRunner is a stallingRunner that judges the moves of resources with "guarded" in their specs. Their flushes
-// last for as long as the node allows.
+// for such a move last for as long as the node allows.
 type guardedRunner struct {
 	stallingRunner
 	judge           func(asked int) stall.Verdict
@@ -26,13 +27,10 @@ func (r *guardedRunner) Run(ctx context.Context, c cluster.Claim) error {
 		guard.SetJudge(func() stall.Verdict { asked++; return r.judge(asked) })
 	}
 	err := r.stallingRunner.Run(ctx, c)
-	if end := guard.FindFlushEnd(); end != nil {
-		r.flushing.Add(1)
-		defer r.flushing.Add(-1)
-		select {
-		case <-end:
-		case <-c.Held.Done():
-		}
+	r.flushing.Add(1)
+	defer r.flushing.Add(-1)
+	for stop := guard.FindStop(); stop.IsOptional && stop.MayFlush() && times.Sleep(c.Held, time.Second/10) == nil; {
+		stop = guard.FindStop()
 	}
 	return err
 }
@@ -117,7 +115,7 @@ func TestOnlyADrainMovesARunThatStaysOnAnAilingNode(t *testing.T) {
 
 func TestWhatEndsTheFlushOfAMove(t *testing.T) {
 	for name, end := range map[string]func(*moveRig, []cluster.Key){
-		"the limit": func(*moveRig, []cluster.Key) { time.Sleep(stall.MaxFlush - 25*time.Second) },
+		"the limit": func(*moveRig, []cluster.Key) { time.Sleep(10 * time.Second) },
 		"a drain":   func(m *moveRig, _ []cluster.Key) { m.memory.Put(cluster.CordonPath("a"), drain) },
 		"an edit":   func(m *moveRig, own []cluster.Key) { m.putAll(own, `{}`) },
 		"a pause":   func(m *moveRig, own []cluster.Key) { m.putAll(own, `{"guarded":true,"paused":true}`) },
@@ -125,7 +123,7 @@ func TestWhatEndsTheFlushOfAMove(t *testing.T) {
 		r := judgeAlways(stall.MoveWhenEmpty)
 		playGuarded(t, r, 10, guarded, func(m *moveRig, own []cluster.Key) {
 			m.join("d")
-			if n := m.countMovesOf(own, 30*time.Second); n != 0 || r.flushing.Load() == 0 {
+			if n := m.countMovesOf(own, 10*time.Second); n != 0 || r.flushing.Load() == 0 {
 				t.Errorf("want flushes, and no hand-off yet; got %d and %d", r.flushing.Load(), n)
 			}
 			end(m, own)

@@ -136,6 +136,7 @@ var errGoexit = errors.New("its goroutine exited before it returned")
 // receiving the run from Loop.returned.
 type run struct {
 	hold       *hold
+	spec       json.RawMessage
 	epoch      int64
 	term       *term
 	lease      *lease
@@ -151,7 +152,6 @@ type run struct {
 	stopCause error   // why the run was cancelled; nil while it should continue
 	stopAt    Instant // when it was cancelled
 	stuck     error   // why the run counts as stuck; nil: it doesn't
-	flushes   bool    // it was given time to deliver its buffer for an optional move
 	lost      bool    // the claim is no longer ours
 	restart   bool    // an operator has requested a restart
 
@@ -216,13 +216,14 @@ func RightOf(ctx context.Context) context.Context {
 
 // startRun starts the hold's runner in a new goroutine. advanceStopped has checked that this is safe.
 func (l *Loop) startRun(h *hold, now Instant) {
-	r := &run{hold: h, epoch: h.epoch, term: l.term, lease: h.lease, startedAt: now}
+	r := &run{hold: h, spec: h.spec, epoch: h.epoch, term: l.term, lease: h.lease, startedAt: now}
 	held, cancelHeld := context.WithCancelCause(h.lease.ctx)
 	within, cancel := context.WithCancelCause(h.lease.ctx) // a sibling of held, not a child, which would cost 0.3 KB more
 	r.guard.IsRetry, r.guard.Leaving, h.retried = h.retried, l.term.leaving, false
 	r.ctx, r.cancel, r.held, r.cancelHeld = heldContext{within, r}, cancel, heldContext{held, r}, cancelHeld
 	r.err = errGoexit // replaced when the runner returns
 	h.run = r
+	h.passLeftover(r)
 	h.lease.runners.Add(1)
 	runner := l.cfg.Runners[h.key.Kind]
 	claim := Claim{
@@ -305,6 +306,7 @@ func (l *Loop) stopRun(h *hold, why error, now Instant) {
 	if h.run.stopCause == nil {
 		h.run.stopCause = why
 		h.run.stopAt = now
+		l.grantStop(h, why, now)
 		h.run.cancel(why)
 	}
 }
@@ -315,6 +317,7 @@ func (l *Loop) onRunReturned(r *run, now Instant) {
 	h := r.hold
 	l.recordOpened(h)
 	h.run = nil
+	h.collectLeftover(r)
 	h.spentEpoch = max(h.spentEpoch, r.epoch)
 	h.stopped = new(time.Now())
 	if r.openAt.Load() != 0 {

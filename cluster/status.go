@@ -371,7 +371,7 @@ func (l *Loop) scanHolds(now Instant) {
 			failing++
 		}
 		l.recordSignature(h, now)
-		l.limitFlush(h, now)
+		l.hurryStop(h)
 		l.detectStuckRunner(h, now)
 		l.syncLastGood(h) // first, because it matters more and a hold has one write in flight at a time
 		l.passOnRefused(h, now)
@@ -715,16 +715,16 @@ func commitOutcomes(ctx context.Context, store Store, ops []Op) error {
 // that planning reads.
 func sameWork(a, b []byte) bool { return hashWork(a) == hashWork(b) }
 
-// hashWork returns a hash of the parts of a spec that sameWork compares. Values count byte by byte: decoding would
-// round large numbers.
-func hashWork(spec []byte) string {
+// hashWork returns a hash of the parts of a spec that sameWork compares, except the named fields. Values count byte by
+// byte: decoding would round large numbers.
+func hashWork(spec []byte, except ...string) string {
 	var fields map[string]json.RawMessage
 	var work bytes.Buffer
 	if json.Unmarshal(spec, &fields) != nil {
 		work.Write(spec)
 	}
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		if !slices.Contains([]string{"paused", "weight", "requires", "prefers"}, name) {
+		if !slices.Contains([]string{"paused", "weight", "requires", "prefers"}, name) && !slices.Contains(except, name) {
 			fmt.Fprintf(&work, "%q:", name)
 			_ = json.Compact(&work, fields[name]) // it was just decoded
 		}

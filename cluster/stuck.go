@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"time"
-
-	"github.com/drm-cluster/drm/internal/base/stall"
 )
 
 // A runner is stuck if it was cancelled long ago and has not returned. While its lease is trusted that is safe, but the
@@ -20,8 +18,8 @@ func (l *Loop) detectStuckRunner(h *hold, now Instant) {
 		return
 	}
 	timeout := 5*l.term.timing.stop + l.cfg.StopGrace
-	if h.run.flushes {
-		timeout += stall.MaxFlush
+	if h.run.guard.HasJudge() {
+		timeout += l.cfg.DrainTimeout
 	}
 	if now.Sub(h.run.stopAt) >= timeout {
 		l.markStuck(h, timeout, "the resource can't restart or move until it returns, or the process is restarted")

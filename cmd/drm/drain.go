@@ -125,7 +125,7 @@ func (d *drainCommand) run(ctx context.Context) error {
 	return d.awaitCompletion(ctx, started)
 }
 
-// warnOfDiscards names the feeds that lose their buffered messages, and the remedy, on standard error.
+// warnOfDiscards names the feeds that may lose their buffered messages, and the remedy, on standard error.
 func (d *drainCommand) warnOfDiscards(feeds []control.BlockedFeed) {
 	if len(feeds) == 0 {
 		return
@@ -134,7 +134,7 @@ func (d *drainCommand) warnOfDiscards(feeds []control.BlockedFeed) {
 	if d.dryRun {
 		verb, remedy = "would discard", "To keep those messages, repair the sinks and wait until drm get no longer shows sink_blocked"
 	}
-	d.warn(fmt.Sprintf("the drain %s the buffered messages of %s whose sink is blocked:", verb, terminal.Count(len(feeds), "feed")))
+	d.warn(fmt.Sprintf("the drain %s the buffered messages of %s whose sink is blocked, unless it accepts them within --drain-timeout:", verb, terminal.Count(len(feeds), "feed")))
 	for _, feed := range feeds {
 		fmt.Fprintf(d.stderr, "  %s: %s\n", feed.Key, terminal.Sanitize(feed.Error))
 	}

@@ -310,7 +310,9 @@ func newRestart(p process) *cobra.Command {
 		Short: "Restart resources, including healthy and finished ones",
 		Long: "Stop each resource gracefully and start it again on the same node, under a new epoch. Its cursor and\n" +
 			"saved values are retained. The command returns when the old run has stopped; use drm get to see\n" +
-			"whether the new one connects. A resource that is done runs again.",
+			"whether the new one connects. A resource that is done runs again.\n\n" +
+			"A feed first delivers its buffer, for as long as the sink accepts messages, within the node's\n" +
+			"--drain-timeout. It reads nothing meanwhile.",
 		Example: "  drm restart websocket/trades",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: o.forEachKey(func(ctx context.Context, key cluster.Key) error {
@@ -338,8 +340,7 @@ func newRetry(p process) *cobra.Command {
 		Long: "Retry failed or abandoned resources now, without waiting for their backoff, and reset their failure\n" +
 			"counts. The command rewrites the spec unchanged, which you can also do with etcdctl. A resource that\n" +
 			"logs in drops its access token, and keeps its refresh token.\n\n" +
-			"A feed whose sink is blocked keeps its connection and its buffer. If its source fails too, it is\n" +
-			"restarted, which discards the buffered messages; its error says so.\n\n" +
+			"A feed whose sink is blocked keeps its buffer, and its connection if that works.\n\n" +
 			"A resource that is done runs again with its saved values, but only if you name it: --all skips it.\n" +
 			"Healthy resources are not restarted, but a healthy webhook immediately retries its waiting events.",
 		Example: "  drm retry websocket/btc\n  drm retry --all --kind websocket",

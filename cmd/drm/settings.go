@@ -99,7 +99,7 @@ func (s *settings) defineFlags(f *pflag.FlagSet) {
 	s.takeover = takeoverEarly
 	f.Var(oneOf(&s.takeover, takeoverEarly, takeoverExpiry), "takeover", "when failover starts if this node's machine is lost: early, after two thirds of --ttl, when the node must have stopped; or expiry, when its leases expire")
 	f.DurationVar(&s.takeoverSlack, "takeover-slack", 300*time.Millisecond, "safety margin of early takeover between the stop here and the start elsewhere; must exceed the time that a paused VM's clock loses")
-	f.DurationVar(&s.drainTimeout, drainTimeoutFlag, 20*time.Second, "timeout for handing off all resources at shutdown; in Docker the default is 7s, because docker stop kills after 10s")
+	f.DurationVar(&s.drainTimeout, drainTimeoutFlag, 20*time.Second, "timeout for handing off all resources at shutdown, and for delivering a feed's buffer at any planned stop; in Docker the default is 7s, because docker stop kills after 10s")
 	f.IntVar(&s.maxBacklog, "max-backlog", defaultBacklog, "backlog of a topic's fastest webhook, in events, at which publishing over HTTP returns 429; 0 for no limit but the budget of trim/topics")
 	f.StringVar(&s.sinkDir, "sink-dir", "", "directory under which file sinks may write; if empty, file sinks are disabled")
 	f.Var(&s.resourceMetrics, "resource-metrics", "resources to export per-resource metrics for, such as websocket/trades,redis/prod-*; at most 1,000 per node (default: none)")

@@ -31,7 +31,7 @@ type DrainOptions struct {
 type Drain struct {
 	Cordon
 	cluster.Rehearsal
-	// Discards lists the moving feeds whose sink is blocked, by key. A hand-off drops their buffered messages.
+	// Discards lists the moving feeds whose sink is blocked, by key. A hand-off drops what it doesn't accept in time.
 	Discards []BlockedFeed `json:"discards"`
 	// Others lists what else runs on the node's machine. After AwaitDrain, it has what is left.
 	Others []Occupant `json:"others"`

@@ -81,7 +81,7 @@ func processingKey(key, id string) string {
 // run delivers elements until the run ends or the connection fails.
 func (r *listReader) run() error {
 	for r.ctx.Err() == nil {
-		if !r.hasSettled() && (len(r.queued) >= maxQueued || r.queuedBytes >= 4*int(r.spec.Buffer.MaxBytes)) {
+		if !r.hasSettled() && (len(r.queued) >= maxQueued || r.queuedBytes >= 4*r.spec.maxRead()) {
 			_ = fence.Wait(r.ctx, pollInterval) // the loop checks the context
 			continue
 		}

@@ -89,7 +89,7 @@ func defaults() spec {
 		Reconnect:       pacing.DefaultReconnect(100*time.Millisecond, 30*time.Second),
 		ConnectLimit:    pacing.DefaultConnectLimit(),
 		MaxPayload:      1 << 20,
-		Buffer:          pipeline.DefaultBuffer(sink.FullDropOldest),
+		Buffer:          sink.BufferSpec{OnFull: sink.FullDropOldest},
 	}
 }
 
@@ -172,7 +172,7 @@ func (s *spec) check() error {
 	return errors.Join(
 		s.Sink.Check(),
 		s.Reconnect.Check(),
-		specs.WrongIf(s.Buffer.MaxBytes < s.MaxPayload, "buffer.max_bytes",
+		specs.WrongIf(s.Buffer.MaxBytes > 0 && s.Buffer.MaxBytes < s.MaxPayload, "buffer.max_bytes",
 			fmt.Sprintf("has no room for one message of %d bytes; raise it, or lower max_payload", s.MaxPayload)),
 		specs.WrongIf(s.Buffer.OnFull == sink.FullDisconnect, "buffer.on_full",
 			`is "disconnect", which is for a websocket; it must be "drop_oldest", "drop_newest" or "block"`),
@@ -200,10 +200,13 @@ func (s *spec) blockTimeout() cluster.Duration {
 	return s.Stream.Block
 }
 
-// batchSize returns how many entries or elements to request: at most count, and no more than fit in buffer.max_bytes,
+// maxRead returns the bytes that one read may return: buffer.max_bytes, or else 4 MiB or one entry.
+func (s *spec) maxRead() int { return int(cmp.Or(s.Buffer.MaxBytes, max(4<<20, s.MaxPayload))) }
+
+// batchSize returns how many entries or elements to request: at most count, and no more than fit in maxRead,
 // because the excess would be skipped. If avgSize is 0, as for the first read, max_payload is assumed.
 func (s *spec) batchSize(count, avgSize int) int {
-	return min(count, max(1, int(s.Buffer.MaxBytes)/cmp.Or(avgSize, int(s.MaxPayload))))
+	return min(count, max(1, s.maxRead()/cmp.Or(avgSize, int(s.MaxPayload))))
 }
 
 // maxNameLen limits the length of channel names, keys and IDs, which max_payload and buffer.max_bytes do not count.
@@ -211,5 +214,5 @@ const maxNameLen = 8 << 10
 
 // limits returns the size limits for one reply, which is a message or a batch of entries or elements.
 func (s *spec) limits() redisconn.Limits {
-	return redisconn.Limits{String: max(int64(s.MaxPayload), maxNameLen), Reply: int64(s.Buffer.MaxBytes) + maxNameLen}
+	return redisconn.Limits{String: max(int64(s.MaxPayload), maxNameLen), Reply: int64(s.maxRead()) + maxNameLen}
 }

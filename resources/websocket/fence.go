@@ -11,6 +11,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 )
@@ -37,7 +38,7 @@ type fencedConn struct {
 
 	// released is nil if the spec has no acknowledgements. Otherwise the connection stays open for a grace period after
 	// a planned stop, so that messages that the sink still accepts are acknowledged. The grace period ends with the
-	// claim, after timeouts.SinkFlush, or when release sends to this channel.
+	// claim, with the time for the flush, or when release sends to this channel.
 	released chan struct{}
 
 	unbind     func() bool
@@ -136,11 +137,12 @@ func (c *fencedConn) inGrace() bool { return c.released != nil && c.isStopping()
 // awaitRelease interrupts the reader and waits for the end of the grace period. It reports whether release was called.
 func (c *fencedConn) awaitRelease() bool {
 	_ = c.SetReadDeadline(time.Now()) // fails only if the connection is closed
+	flush := max(time.Until(stall.FindGuard(c.held).FindStop().FlushUntil), 0)
 	select {
 	case <-c.released:
 		return true
 	case <-c.held.Done():
-	case <-time.After(timeouts.SinkFlush.Duration() + lastReadTimeout):
+	case <-time.After(flush + timeouts.SinkFlush.Duration() + lastReadTimeout):
 	}
 	return false
 }

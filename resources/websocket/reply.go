@@ -1,6 +1,7 @@
 package websocket
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -84,8 +85,8 @@ func (s *spec) newAcks(pace *sendLimiter) *pipeline.Acks {
 	if pace != nil {
 		pace = &sendLimiter{Limiter: pace.Limiter} // the same rate, with a reservation of its own
 	}
-	return &pipeline.Acks{
-		MaxCount: s.Buffer.MaxMessages*len(s.Reply) + maxQueuedSends, MaxBytes: int(s.Buffer.MaxBytes) + maxQueuedBytes,
+	return &pipeline.Acks{ // messages that filter excludes have acknowledgements too, which no buffer limits
+		MaxCount: cmp.Or(s.Buffer.MaxMessages, 1<<15)*len(s.Reply) + maxQueuedSends, MaxBytes: int(cmp.Or(s.Buffer.MaxBytes, 4<<20)) + maxQueuedBytes,
 		NextDelay: pace.nextDelay,
 	}
 }

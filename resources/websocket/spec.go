@@ -198,7 +198,7 @@ func defaults() spec {
 		Ping:                pingSpec{Type: pingControl, Interval: second(20), Timeout: second(20)},
 		Reconnect:           pacing.DefaultReconnect(time.Second, time.Minute),
 		ConnectLimit:        pacing.DefaultConnectLimit(),
-		Buffer:              pipeline.DefaultBuffer(sink.FullBlock),
+		Buffer:              sink.BufferSpec{OnFull: sink.FullBlock},
 		CloseCodes:          closeCodes{Slow: []int{1008, 1013}},
 		CloseOnHandover:     1001,
 	}
@@ -400,7 +400,7 @@ func (s *spec) checkTiming() error {
 			"is below reconnect.initial: connections would be renewed faster than failed ones are retried"),
 		specs.WrongIf(s.Ping.Type == pingMessage && rate > 0 && rate*pings.Seconds() <= 1, "ping.interval",
 			"leaves no room for other messages within send_rate; raise one of them"),
-		specs.WrongIf(int64(s.Buffer.MaxBytes) < limit, "buffer.max_bytes",
+		specs.WrongIf(s.Buffer.MaxBytes > 0 && int64(s.Buffer.MaxBytes) < limit, "buffer.max_bytes",
 			fmt.Sprintf("has no room for one message of %d bytes; raise it, or lower max_message_size", limit)),
 	)
 }

@@ -8,14 +8,15 @@ import (
 )
 
 // Guard has what one run and its node tell each other beyond the public cluster.Claim. The zero value permits every
-// move. Only the node's loop may call BeginFlush and EndFlush.
+// move.
 type Guard struct {
 	// The node sets these fields before the run starts.
 	IsRetry bool            // an operator's retry has caused the run
 	Leaving <-chan struct{} // closed when the node begins to leave
 
 	judge    atomic.Pointer[func() Verdict]
-	flushEnd atomic.Pointer[chan struct{}]
+	stop     atomic.Pointer[Stop]
+	leftover atomic.Pointer[Leftover]
 	health   atomic.Pointer[Health]
 }
 

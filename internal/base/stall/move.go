@@ -1,7 +1,5 @@
 package stall
 
-import "time"
-
 // An optional move is one that no operator has asked for: for balance, as a trial, or away from an ailing node. A
 // buffer changes with every message, so a condition would be out of date. The node therefore asks the run, when it
 // chooses the move and again just before it stops the run.
@@ -12,13 +10,9 @@ type Verdict int
 // The verdicts.
 const (
 	Move          Verdict = iota // the usual stop loses nothing that would survive here
-	MoveWhenEmpty                // the run may stop reading, and then needs time to deliver what it has
+	MoveWhenEmpty                // the run has caught up, and may stop reading to deliver the little that it has
 	Stay                         // a move would discard messages
 )
-
-// MaxFlush is how long a run with the verdict MoveWhenEmpty may deliver after its stop. It matters only if the sink
-// fails just then. The source is not being read, so waiting for ever would lose more than it saves.
-const MaxFlush = time.Minute
 
 // StayPrefix precedes the reason for the verdict Stay in a run's error, from which drm rebalance reads it.
 const StayPrefix = "the feed stays on this node: "
@@ -26,33 +20,18 @@ const StayPrefix = "the feed stays on this node: "
 // SetJudge sets the function that JudgeMove calls. The function must not block.
 func (g *Guard) SetJudge(judge func() Verdict) { g.judge.Store(&judge) }
 
+// HasJudge reports whether the run has set a judge, as every feed does.
+func (g *Guard) HasJudge() bool { return g.judge.Load() != nil }
+
 // JudgeMove returns whether the run may make an optional move now.
 func (g *Guard) JudgeMove() Verdict {
+	if g.leftover.Load() != nil {
+		return Stay
+	}
 	if judge := g.judge.Load(); judge != nil {
 		return (*judge)()
 	}
 	return Move
-}
-
-// BeginFlush lets the run deliver after its stop, until EndFlush. It must precede the stop.
-func (g *Guard) BeginFlush() { g.flushEnd.Store(new(make(chan struct{}))) }
-
-// EndFlush ends the time that BeginFlush has given, if any.
-func (g *Guard) EndFlush() {
-	if end := g.flushEnd.Swap(nil); end != nil {
-		close(*end)
-	}
-}
-
-// FindFlushEnd returns a channel that EndFlush closes, or nil if the run has no time for a flush. g may be nil.
-func (g *Guard) FindFlushEnd() <-chan struct{} {
-	if g == nil {
-		return nil
-	}
-	if end := g.flushEnd.Load(); end != nil {
-		return *end
-	}
-	return nil
 }
 
 // Backlog is what a feed knows about its undelivered messages. Its buffer derives the Verdict from that.

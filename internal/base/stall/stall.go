@@ -6,7 +6,8 @@
 //
 // A user's handler counts no attempts, so the node judges it by its reports, through a Health.
 //
-// A run with buffered messages can refuse a trial, and any other optional move, through its Guard.
+// A run with buffered messages can refuse a trial, and any other optional move, through its Guard. At a planned
+// stop, the Guard gives it time to deliver them, or passes them on to the next run.
 //
 // In turn, the node tells a run of an operator's retry: by Error.Retry or, if it starts a new run, by the Guard.
 package stall

@@ -25,10 +25,12 @@ type Ack struct {
 // Discarding one is always safe, because the server then resends the message. All methods except Add may be called on a
 // nil *Acks.
 type Acks struct {
-	MaxCount, MaxBytes int // of pending acknowledgements
+	MaxCount, MaxBytes int // of pending acknowledgements, besides one for each buffered message
 	// NextDelay returns how long the next acknowledgement must wait for a rate limit. If the result is not positive,
 	// one is sent.
 	NextDelay func() time.Duration
+
+	countBuffered func() int // set by Kind.Open; may be nil
 
 	mu       sync.Mutex // held while writing, so that a server that reads slowly causes backpressure
 	pending  []Ack
@@ -49,13 +51,19 @@ func (q *Acks) Add(a Ack) (backlog int) {
 	}
 	q.pending, q.bytes = append(q.pending, a), q.bytes+len(a.Text)
 	q.sendDue()
-	for len(q.pending) > q.MaxCount || q.bytes > q.MaxBytes {
+	for q.exceedsLimits(0) && (q.countBuffered == nil || q.exceedsLimits(q.countBuffered())) {
 		if q.pending[0].Last <= q.settled {
 			return len(q.pending)
 		}
 		q.popOldest() // with drop_oldest, reading continues for as long as the sink is down
 	}
 	return 0
+}
+
+// exceedsLimits reports whether too much is pending beside that many buffered messages, whose acknowledgements count
+// against the node's memory.
+func (q *Acks) exceedsLimits(buffered int) bool {
+	return len(q.pending) > q.MaxCount+buffered || q.bytes > q.MaxBytes+buffered*ackBytes
 }
 
 func (q *Acks) popOldest() Ack {

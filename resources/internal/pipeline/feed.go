@@ -34,12 +34,6 @@ type Kind struct {
 	Servers limit.Servers // admits the attempts to connect
 }
 
-// DefaultBuffer returns the default of a spec's "buffer" field with the given on_full. Bytes are the usual limit. The
-// number of messages limits only those below 128 bytes, whose bookkeeping takes more memory than their data.
-func DefaultBuffer(onFull string) sink.BufferSpec {
-	return sink.BufferSpec{MaxMessages: 32768, MaxBytes: 4 << 20, OnFull: onFull}
-}
-
 // Config describes the feed of one run.
 type Config struct {
 	Sink     sink.Spec
@@ -49,7 +43,7 @@ type Config struct {
 	// Buffer is nil if the source can wait. The kind then calls Flush after each batch, and nothing is sent once the
 	// run has ended, because the next run reads it again.
 	Buffer *sink.BufferSpec
-	// HasGrace lets a feed without Buffer deliver what it has read for a short time after the run has ended.
+	// HasGrace lets a feed without Buffer deliver what it has read after the run has ended.
 	HasGrace bool
 	// Replays means that the source sends unsettled messages again, so that they are not lost when the run ends. See
 	// also Feed.SetReplays.
@@ -112,6 +106,7 @@ type Feed struct {
 	lastLost                   uint64                  // a position; used only by the buffer's delivery
 	findings                   findings                // see rules.go
 	blockLoggedAt              *time.Time              // guarded by the buffer's mutex
+	restoredUntil              *time.Time              // sink.Leftover.Complete, if the feed has got one
 }
 
 // Open returns the Feed of a run with the context ctx. The caller must close it.
@@ -130,21 +125,23 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	f.status.report = c.Report
 	f.Tokens.OnCheck, f.Tokens.Rules = f.status.showRefresh, config.Rules
 	if config.Buffer == nil {
-		c.Held = f.extendForGrace(c.Held)
+		var beginGrace func()
+		c.Held, beginGrace = f.extendForGrace(c.Held)
+		defer beginGrace()
 	}
 	f.deliveryCtx = c.Held
 	f.buffer.Open(k.Sinks, config.Sink, config.Buffer, c, (*owner)(f))
 	f.buffer.Sink.UseTokens(f.Tokens)
 	f.Tokens.AssignLoginsToSink()
+	if config.Acks != nil {
+		config.Acks.countBuffered = f.buffer.Len
+	}
+	f.restoreLeftover()
 	return f
 }
 
 // SetReplays changes Config.Replays, for a source that shows only later whether it can replay.
 func (f *Feed) SetReplays(replays bool) { f.replays.Store(replays) }
-
-// CloseBuffer flushes the queue for a limited time; see sink.Buffer.Close for completeUntil. Afterwards the kind may
-// acknowledge the messages up to Settled, and store that position.
-func (f *Feed) CloseBuffer(completeUntil *time.Time) { f.buffer.Close(completeUntil) }
 
 // Discarded returns the number of buffered messages that CloseBuffer has left to a replay. They are counted in the
 // metrics, but not shown as lost.

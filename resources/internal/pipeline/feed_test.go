@@ -56,7 +56,7 @@ func newRig(t *testing.T, rules string, c cluster.Claim) *rig {
 		defer r.mu.Unlock()
 		r.condition = c
 	}
-	r.Feed = kind.Open(t.Context(), c, Config{EmitGaps: true, Buffer: new(DefaultBuffer(sink.FullDropOldest))})
+	r.Feed = kind.Open(t.Context(), c, Config{EmitGaps: true, Buffer: &sink.BufferSpec{OnFull: sink.FullDropOldest}})
 	r.Show(cluster.Condition{State: control.StateConnected})
 	t.Cleanup(func() {
 		r.CloseBuffer(nil)
@@ -161,17 +161,17 @@ func TestLossStaysInTheStatus(t *testing.T) {
 	})
 }
 
-// The default buffer holds a burst of small messages while the sink takes none.
+// A buffer without limits holds a burst of 10 MB while the sink takes none.
 func TestDefaultBufferHoldsABurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, `{}`, cluster.Claim{})
 		r.mu.Lock()
-		for range 30_000 {
-			_ = r.Push(&Item{Data: []byte(`{"key": "session:123456"}`)})
+		for range 50_000 {
+			_ = r.Push(&Item{Data: make([]byte, 200)})
 		}
 		r.mu.Unlock()
-		if synctest.Wait(); len(r.received) != 30_000 {
-			t.Errorf("the sink got %d of 30,000 messages, and %v were dropped", len(r.received), r.dropped)
+		if synctest.Wait(); len(r.received) != 50_000 {
+			t.Errorf("the sink got %d of 50,000 messages, and %v were dropped", len(r.received), r.dropped)
 		}
 	})
 }

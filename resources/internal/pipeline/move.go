@@ -1,7 +1,6 @@
 package pipeline
 
 import (
-	"context"
 	"crypto/tls"
 	"net"
 	"time"
@@ -35,16 +34,6 @@ func (o *owner) DescribeBacklog() stall.Backlog {
 		Unread:        !replays && o.readLag.Load().isBehind(),
 		Disconnected:  isOpen != nil && !(*isOpen)(),
 		HadBadMessage: o.abandoned.Load() > 0,
-	}
-}
-
-// awaitFlushEnd waits for as long as the node lets a stopped run deliver for an optional move. held is Claim.Held.
-func awaitFlushEnd(held context.Context) {
-	if end := stall.FindGuard(held).FindFlushEnd(); end != nil {
-		select {
-		case <-end:
-		case <-held.Done():
-		}
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -19,6 +20,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
@@ -45,7 +47,7 @@ const (
 )
 
 var (
-	plainSocket = Config{Buffer: new(DefaultBuffer(sink.FullBlock))}
+	plainSocket = Config{Buffer: &sink.BufferSpec{OnFull: sink.FullBlock}}
 	plainStream = Config{HasGrace: true, IsReplaySure: func() bool { return true }}
 	plainPoll   = Config{Replays: true, HasGrace: true, IsReplaySure: func() bool { return false }}
 )
@@ -57,19 +59,33 @@ type movingFeed struct {
 	sink           atomic.Pointer[sinkState]
 	condition      atomic.Pointer[cluster.Condition]
 	read, accepted atomic.Int64
+	dropped        atomic.Int64
+	messages       []sink.Message // that the sink receive has accepted
 	reader         sync.WaitGroup
 	stop           func() // ends the run, and waits for it
+	loseClaim      func()
 }
 
 func openMovingFeed(t *testing.T, config Config, to string, state sinkState) *movingFeed {
 	t.Helper()
-	f := &movingFeed{}
+	return (&movingFeed{}).open(t, config, to, state)
+}
+
+func (f *movingFeed) open(t *testing.T, config Config, to string, state sinkState) *movingFeed {
+	t.Helper()
 	f.sink.Store(&state)
 	if err := specs.Decode([]byte(`{"retry": {"max": "1s", "give_up": "5s"}, `+to+`}`), &config.Sink); err != nil {
 		t.Fatal(err)
 	}
-	kind := &Kind{Log: slog.New(slog.DiscardHandler), Sinks: sink.NewSet(sink.Options{
-		ReceiveBatch: func(ctx context.Context, batch []sink.Message) error { return f.respond(ctx, len(batch)) },
+	meter := metrics.Meter{Dropped: func(_, _ string, n int) { f.dropped.Add(int64(n)) }}
+	kind := &Kind{Log: slog.New(slog.DiscardHandler), Meter: meter, Sinks: sink.NewSet(sink.Options{
+		ReceiveBatch: func(ctx context.Context, batch []sink.Message) error {
+			err := f.respond(ctx, len(batch))
+			if err == nil {
+				f.messages = append(f.messages, batch...)
+			}
+			return err
+		},
 		Publish: func(ctx context.Context, batch []events.Event) (receipts []events.Receipt) {
 			err := f.respond(ctx, len(batch))
 			for range batch {
@@ -78,7 +94,8 @@ func openMovingFeed(t *testing.T, config Config, to string, state sinkState) *mo
 			return receipts
 		},
 	})}
-	held := context.WithValue(t.Context(), stall.GuardKey{}, &f.guard)
+	held, loseClaim := context.WithCancel(context.WithValue(t.Context(), stall.GuardKey{}, &f.guard))
+	f.loseClaim = loseClaim
 	ctx, cancel := context.WithCancel(held)
 	report := func(c cluster.Condition) { f.condition.Store(&c) }
 	f.Feed = kind.Open(ctx, cluster.Claim{Key: cluster.Key{Kind: "test", ID: "a"}, Held: held, Report: report}, config)
@@ -86,7 +103,7 @@ func openMovingFeed(t *testing.T, config Config, to string, state sinkState) *mo
 	f.stop = sync.OnceFunc(func() {
 		cancel()
 		f.reader.Wait()
-		f.CloseBuffer(nil)
+		f.CloseBuffer(new(time.Now()))
 		f.Close(nil)
 	})
 	t.Cleanup(f.stop)
@@ -108,8 +125,7 @@ func (f *movingFeed) respond(ctx context.Context, n int) error {
 func (f *movingFeed) startReading(n int, pause time.Duration) {
 	f.reader.Go(func() {
 		for i := 0; i < n && f.ctx.Err() == nil; i++ {
-			f.read.Add(1)
-			_ = f.Push(&Item{Type: "t", Data: []byte("1")}) // it may block or drop
+			_ = f.Push(&Item{Type: "t", Data: strconv.AppendInt(nil, f.read.Add(1), 10)}) // it may block or drop
 			if f.config.Buffer == nil {
 				_ = f.Flush() // it fails when the run has ended
 			}
@@ -166,7 +182,7 @@ func TestWhichFeedsMayMove(t *testing.T) {
 			time.Sleep(2 * time.Second) // the error follows the verdict within a second
 			remedy := "a repair keeps its buffer, and drm drain gives it up"
 			if c.sink.err == nil {
-				remedy = "a move would discard messages that wait for the sink"
+				remedy = "it moves once it has caught up, whereas drm restart or drm drain would"
 			}
 			err, want := f.condition.Load().Err, c.want == stall.Stay
 			if got := strings.Contains(fmt.Sprint(err), stall.StayPrefix+remedy); got != want {
@@ -178,7 +194,7 @@ func TestWhichFeedsMayMove(t *testing.T) {
 
 // The backlog is in the buffer, in one that has overflowed, or in the connection of a stream or a blocked socket.
 func TestAFeedStaysAfterARepairUntilItHasCaughtUp(t *testing.T) {
-	overflowing := Config{Buffer: &sink.BufferSpec{MaxMessages: 300, MaxBytes: 1000, OnFull: sink.FullDropNewest}}
+	overflowing := Config{Buffer: &sink.BufferSpec{MaxMessages: 300, OnFull: sink.FullDropNewest}}
 	blocked := Config{Buffer: &sink.BufferSpec{MaxMessages: 20, MaxBytes: 1000, OnFull: sink.FullBlock}}
 	for i, config := range []Config{plainSocket, overflowing, plainStream, blocked} {
 		synctest.Test(t, func(t *testing.T) {
@@ -198,36 +214,28 @@ func TestAFeedStaysAfterARepairUntilItHasCaughtUp(t *testing.T) {
 	}
 }
 
-// The sink accepts ten messages a second, and the source sends twenty.
-func TestAFeedWithASlowSinkMoves(t *testing.T) {
+// The sink accepts ten messages a second. A flush would keep the source unread for as long as the backlog lasts.
+func TestAFeedThatIsBehindStays(t *testing.T) {
 	blocked := Config{Buffer: &sink.BufferSpec{MaxMessages: 20, MaxBytes: 1000, OnFull: sink.FullBlock}}
 	slow := sinkState{delay: 100 * time.Millisecond}
 	for name, c := range map[string]struct {
-		config     Config
-		firstSink  sinkState // for two seconds
-		askedAfter time.Duration
-		want       stall.Verdict
+		config Config
+		burst  int
+		pause  time.Duration
+		want   stall.Verdict
 	}{
-		"a backlog of 30 s":    {plainSocket, slow, 30 * time.Second, stall.MoveWhenEmpty},
-		"a backlog of 70 s":    {plainSocket, slow, 70 * time.Second, stall.Stay},
-		"a full buffer":        {blocked, slow, time.Minute, stall.MoveWhenEmpty},
-		"it has failed before": {plainSocket, busySink, 20 * time.Second, stall.MoveWhenEmpty},
+		"a growing backlog":       {plainSocket, 0, 70 * time.Millisecond, stall.Stay},
+		"a full buffer":           {blocked, 0, 50 * time.Millisecond, stall.Stay},
+		"a steady backlog of 1 s": {plainSocket, 10, 100 * time.Millisecond, stall.Stay},
+		"no backlog":              {plainSocket, 0, 100 * time.Millisecond, stall.MoveWhenEmpty},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f := openMovingFeed(t, c.config, oneByOne, c.firstSink)
-			f.startReading(1e6, 50*time.Millisecond)
-			time.AfterFunc(2*time.Second, func() { f.sink.Store(&slow) })
-			time.Sleep(c.askedAfter)
-			if got := f.askFor(10 * time.Second); got != c.want {
+			f := openMovingFeed(t, c.config, oneByOne, slow)
+			f.startReading(c.burst, 0)
+			f.startReading(1e6, c.pause)
+			time.Sleep(5 * time.Second)
+			if got := f.askFor(time.Minute); got != c.want {
 				t.Errorf("%s: want the verdict %d, got %d", name, c.want, got)
-			}
-			if c.want == stall.Stay {
-				return
-			}
-			f.guard.BeginFlush()
-			defer time.AfterFunc(stall.MaxFlush, f.guard.EndFlush).Stop()
-			if f.stop(); f.accepted.Load() != f.read.Load() {
-				t.Errorf("%s: want all %d messages, got %d", name, f.read.Load(), f.accepted.Load())
 			}
 		})
 	}
@@ -241,8 +249,8 @@ func TestAFeedCatchesUpWithABurstBeforeItMoves(t *testing.T) {
 		f.startReading(1e6, 200*time.Millisecond)
 		time.Sleep(4 * time.Second)
 		got := f.askFor(2 * time.Minute)
-		if waiting := f.read.Load() - f.accepted.Load(); got != stall.MoveWhenEmpty || waiting > 50 {
-			t.Errorf("want a move with a backlog of at most 5 s, got the verdict %d with %d messages", got, waiting)
+		if waiting := f.read.Load() - f.accepted.Load(); got != stall.MoveWhenEmpty || waiting > 2 {
+			t.Errorf("want a move with a backlog of at most 2, got the verdict %d with %d messages", got, waiting)
 		}
 	})
 }
@@ -289,7 +297,7 @@ func TestABusyFeedMovesWithoutALoss(t *testing.T) {
 					f.sink.Store(&state)
 					defer time.AfterFunc(10*time.Second, func() { f.sink.Store(&healthySink) }).Stop()
 					time.Sleep(50 * time.Millisecond)
-					f.guard.BeginFlush()
+					f.guard.SetStop(stall.Stop{FlushUntil: time.Now().Add(flushTime), IsOptional: true})
 					began := time.Now()
 					f.stop()
 					if took := time.Since(began); f.accepted.Load() != f.read.Load() || took > 12*time.Second {
@@ -299,22 +307,5 @@ func TestABusyFeedMovesWithoutALoss(t *testing.T) {
 				})
 			}
 		}
-	}
-}
-
-func TestTheNodeEndsAFlush(t *testing.T) {
-	for _, config := range []Config{plainSocket, plainStream} {
-		synctest.Test(t, func(t *testing.T) {
-			f := openMovingFeed(t, config, oneByOne, silentSink)
-			f.startReading(1, 0)
-			synctest.Wait()
-			f.guard.BeginFlush()
-			time.AfterFunc(time.Minute, f.guard.EndFlush)
-			began := time.Now()
-			f.stop()
-			if took := time.Since(began).Truncate(time.Second); took != time.Minute {
-				t.Errorf("want a stop after a minute, got %s", took)
-			}
-		})
 	}
 }

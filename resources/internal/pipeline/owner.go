@@ -17,7 +17,7 @@ import (
 type owner Feed
 
 var (
-	errBufferFull     = errors.New("the sink is too slow, and the buffer is full; repair the sink, or raise buffer.max_bytes and buffer.max_messages")
+	errBufferFull     = errors.New("the sink is too slow, and the buffer is full; repair the sink, or remove buffer.max_bytes and buffer.max_messages")
 	errFullWithoutCPU = errors.New("the buffer is full, and the node lacks CPU time; give it more CPU or add nodes, and check the sink")
 	errStopped        = errors.New("the resource had to stop before the sink accepted them")
 )

@@ -8,19 +8,22 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
-	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/stall"
-	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/sample"
 )
 
-// BufferSpec is the "buffer" field of a resource's spec.
+// BufferSpec is the "buffer" field of a resource's spec. A limit of 0 is not set, which leaves the node's budget.
 type BufferSpec struct {
 	MaxMessages int        `json:"max_messages" min:"1" max:"1000000"`
 	MaxBytes    specs.Size `json:"max_bytes" min:"1B" max:"1GiB"`
 	OnFull      string     `json:"on_full" oneof:"block drop_oldest drop_newest disconnect"`
+}
+
+// admits reports whether count messages of the given total size are within the limits.
+func (s *BufferSpec) admits(count int, bytes int64) bool {
+	return (s.MaxMessages == 0 || count <= s.MaxMessages) && (s.MaxBytes == 0 || bytes <= int64(s.MaxBytes))
 }
 
 // Values of BufferSpec.OnFull, the policy for a message that arrives while the buffer is full.
@@ -71,8 +74,8 @@ type Owner[T any] interface {
 // A message that the sink rejects is dropped only once the sink has accepted a later one. Until then it waits, because
 // a sink that rejects everything is broken, and the messages are not.
 //
-// When the run ends, Close flushes the queue while the claim is still held, for at most half a second, or longer for an
-// optional move (move.go). If messages remain undelivered, the next run learns the time at which they begin.
+// When the run ends, Close delivers the queue while the claim is still held (stop.go), or passes it on to the next run
+// (leftover.go). If messages remain undelivered, the next run learns the time at which they begin.
 //
 // Messages get their sequence numbers on delivery. Dropped messages and gaps consume numbers too, so a receiver can
 // detect a loss. A gap has the last of the numbers that it stands for.
@@ -97,7 +100,7 @@ type Buffer[T any] struct {
 	lone          *loneMessage[T]   // precedes the queue; nil if there is none
 	sendCtx       context.Context   // ends with held, or when Close gives up; nil until the first message
 	cancelSends   func()            // ends sendCtx
-	lostSince     *time.Time        // start of the messages dropped at the end of the run, or nil
+	undelivered   *Leftover         // what the end of the run has cut off, or nil
 	sendErr       error             // error of the last send attempt, or nil
 	rejectionErr  error             // why rejected messages are waiting, or nil
 	outage        *outage           // nil unless the sink has had an error within outageCheckInterval
@@ -176,41 +179,6 @@ func (b *Buffer[T]) Flush() error {
 	return errClosed
 }
 
-// Close flushes the queue and closes the sink. Items pushed afterwards are dropped and counted as "stopped".
-//
-// completeUntil is the time up to which everything that the server sent has been pushed, or the zero time if that is
-// unknown. The next run starts its gap at that time, or earlier if this Buffer dropped messages on closing. Pass nil if
-// the next run detects missing messages by itself.
-func (b *Buffer[T]) Close(completeUntil *time.Time) {
-	b.flushForMove()
-	b.mu.Lock()
-	b.startDelivery()
-	b.closed = true
-	wakeWaiters(&b.batchReady)
-	wakeWaiters(&b.arrived)
-	if b.cancelSends != nil {
-		defer b.cancelSends()
-	}
-	if b.delivering && b.sendErr != nil {
-		b.cancelSends() // the last attempt failed, so do not keep the next holder waiting
-	} else if b.delivering {
-		defer limit.CallAfter(b.held, timeouts.SinkFlush.Duration(), b.cancelSends)()
-	}
-	b.mu.Unlock()
-	b.deliveryWG.Wait()
-	b.Sink.Close()
-	if completeUntil == nil {
-		return
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.lostSince != nil && b.lostSince.Before(*completeUntil) {
-		completeUntil = b.lostSince
-	}
-	b.connCondition.Complete = completeUntil
-	b.reportCondition()
-}
-
 // enqueue appends e to the queue, and ends the linger if a batch is complete or the buffer is over half full.
 func (b *Buffer[T]) enqueue(e *element[T]) {
 	b.queue = append(b.queue, *e)
@@ -276,6 +244,9 @@ func (b *Buffer[T]) takeBatch(ctx context.Context) []element[T] {
 		b.Sink.Linger(ctx, waiting, enough)
 		b.mu.Lock()
 		b.batchReady = nil
+	}
+	if b.closed && b.keepsQueue() { // the rest is for the new sink
+		b.cancelSends()
 	}
 	n := min(len(b.queue), b.Sink.spec.Batch.Max) // one batch at a time, so that the owner is notified after each
 	batch := b.queue[:n:n]

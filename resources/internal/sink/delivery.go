@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 )
 
@@ -40,7 +39,7 @@ func (d *delivery[T]) run(ctx context.Context) {
 			err = d.sendBatch(ctx)
 		}
 		if err != nil {
-			d.dropUndelivered()
+			d.endUndelivered()
 			return
 		}
 		d.owner.Sent(d.findSettled())
@@ -87,18 +86,6 @@ func (d *delivery[T]) startLagTimer() {
 			d.setFlag(&d.lagging, true)
 		}
 	})
-}
-
-// dropUndelivered gives up on everything that the sink has not accepted, at the end of the run.
-func (d *delivery[T]) dropUndelivered() {
-	since, outside := time.Now(), 0
-	for _, m := range slices.Concat(d.rejected, d.resend) {
-		since = times.Earlier(since, d.places[m.Seq].since)
-		if inBatch := len(d.batch) > 0 && m.Seq >= d.batch[0].seq; !inBatch && !isGap(m) {
-			outside++
-		}
-	}
-	d.dropRemaining(d.batch, outside-d.accepted, since)
 }
 
 // appendMessages converts the items and gaps of batch into numbered messages and appends them to messages.

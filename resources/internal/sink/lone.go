@@ -36,7 +36,7 @@ func (b *Buffer[T]) findGroup() *writeGroup {
 	if b.delivering || b.lone != nil || len(b.queue) > 0 || b.sendErr != nil || b.heldBytes > maxGroupBytes {
 		return nil
 	}
-	if b.spec == nil || b.spec.MaxMessages < minGroupedMessages || b.spec.MaxBytes < minGroupedBytes {
+	if b.spec == nil || !b.spec.admits(minGroupedMessages, minGroupedBytes) {
 		return nil
 	}
 	if batch := b.Sink.spec.Batch; batch.Linger > 0 || batch.Max == 1 {

@@ -36,7 +36,6 @@ type outage struct {
 	reported   stall.Error
 	stays      string // the result of explainStay for reported
 	isHidden   bool   // the result of waitsForCPU at the last report
-	hasFailed  bool   // the sink has had an error other than being slow
 
 	disconnectedAt time.Time // since when the source has had no connection, or zero
 	refusal        string    // why the last optional move was refused, or ""
@@ -54,7 +53,7 @@ func (b *Buffer[T]) openOutage() *outage {
 // recordResult adds the result of an attempt of s to the streak of unanswered ones, or ends the streak.
 func (o *outage) recordResult(s Sink, err error) {
 	destination := ""
-	o.blockedErr, o.hasFailed = nil, o.hasFailed || err != nil
+	o.blockedErr = nil
 	if err != nil {
 		switch t := s.target.(type) {
 		case remoteTarget:
@@ -122,7 +121,7 @@ func (b *Buffer[T]) isCutOff() bool {
 func (b *Buffer[T]) explainStay() string {
 	switch backlog := b.owner.DescribeBacklog(); {
 	case b.mayDiscard(backlog):
-	case time.Since(b.outage.refusedAt) < 2*sinkTestDuration: // the node keeps asking, but a new test refuses nothing
+	case time.Since(b.outage.refusedAt) < 2*sinkTestDuration: // the node keeps asking
 		return b.outage.refusal
 	case b.outage.unanswered.HasLasted(stall.TrialAfter) && b.holdsMessages(backlog):
 		return staysForRepair
@@ -149,11 +148,10 @@ func (b *Buffer[T]) describeOutage(err error) error {
 	return new(o.reported)
 }
 
-// warnOfBuffer adds to the error of a source that its retry, which needs a new run, would lose messages. The caller
-// holds b.mu.
+// warnOfBuffer adds to the error of a source which of its remedies would lose messages. The caller holds b.mu.
 func (b *Buffer[T]) warnOfBuffer(sourceErr error) error {
 	if sourceErr == nil || b.closed || b.spec == nil || b.heldCount == 0 && b.rejectionErr == nil {
 		return sourceErr
 	}
-	return fmt.Errorf("%w; the sink is blocked too, and a retry or restart discards the buffered messages", sourceErr)
+	return fmt.Errorf("%w; the sink is blocked too, so a drain, or an edit of more than the sink, discards the buffered messages", sourceErr)
 }

@@ -84,7 +84,7 @@ func TestBlockedOutputAsksForATrial(t *testing.T) {
 	})
 }
 
-// A retry ends the sink's backoff within the run. While the source fails too it can't, and the error says so.
+// A retry ends the sink's backoff within the run. While the source fails too, it needs a new run.
 func TestRetryKeepsTheBuffer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int32

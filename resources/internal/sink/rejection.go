@@ -194,7 +194,7 @@ func (d *delivery[T]) sendOwedGaps(ctx context.Context, giveUpFrom time.Time, si
 // hasProbeRoom reports whether another message may be sent while the rejected ones wait.
 func (d *delivery[T]) hasProbeRoom() bool {
 	size, limit := 0, maxProbeBytes
-	if d.spec != nil {
+	if d.spec != nil && d.spec.MaxBytes > 0 {
 		limit = probeBytesFactor * int(d.spec.MaxBytes)
 	}
 	for _, m := range d.rejected {

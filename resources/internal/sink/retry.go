@@ -38,7 +38,8 @@ func mayConcernBatch(err error) bool { return errors.As(err, new(batchError)) }
 // retryState is what a Sink keeps from one batch to the next.
 type retryState struct {
 	limit    batchLimit
-	endDelay atomic.Pointer[context.CancelFunc] // ends the latest delay before a retry
+	progress progress
+	endDelay atomic.Pointer[context.CancelFunc] // ends the delay before a retry; nil outside one
 	tokens   *tokens.Cache                      // of the run; nil before Sink.UseTokens
 }
 
@@ -228,6 +229,7 @@ func (s Sink) awaitRetry(ctx context.Context, delay time.Duration, interrupt <-c
 	wait, end := context.WithCancel(context.Background())
 	defer end()
 	s.retries.endDelay.Store(&end)
+	defer s.retries.endDelay.Store(nil)
 	select {
 	case <-timer.C:
 	case <-wait.Done():
@@ -237,7 +239,7 @@ func (s Sink) awaitRetry(ctx context.Context, delay time.Duration, interrupt <-c
 		return false
 	}
 	if t, ok := s.target.(*httpTarget); ok && wait.Err() != nil {
-		t.retryAt = time.Time{} // the operator overrules Retry-After
+		t.retryAt = time.Time{} // an operator or a stop overrules Retry-After
 	}
 	return true
 }
@@ -248,7 +250,14 @@ func (r *retryState) retryNow() {
 	if r.tokens != nil {
 		r.tokens.InvalidateAll()
 	}
-	if end := r.endDelay.Load(); end != nil {
+	r.endBackoff()
+}
+
+// endBackoff ends the delay of awaitRetry, and reports whether there was one.
+func (r *retryState) endBackoff() bool {
+	end := r.endDelay.Swap(nil)
+	if end != nil {
 		(*end)()
 	}
+	return end != nil
 }

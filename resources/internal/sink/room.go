@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/metrics"
 )
 
@@ -56,6 +55,13 @@ func (b *Buffer[T]) Waited() time.Time {
 	return *b.blockedAt
 }
 
+// Len returns the number of messages that are queued or being sent.
+func (b *Buffer[T]) Len() int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return int(b.heldCount)
+}
+
 // tryPush queues e or drops a message according to buffer.on_full. If the caller must block instead, tryPush returns a
 // channel that is closed when room is freed.
 func (b *Buffer[T]) tryPush(ctx context.Context, e *element[T]) (room chan struct{}, err error) {
@@ -81,8 +87,7 @@ func (b *Buffer[T]) tryPush(ctx context.Context, e *element[T]) (room chan struc
 		b.owner.Dropped(metrics.DropStopped, 1)
 		return nil, errClosed
 	}
-	b.heldCount, b.heldBytes, b.heldCost = b.heldCount+1, b.heldBytes+size, b.heldCost+cost
-	b.updateCharge()
+	b.addItem(size, cost)
 	b.setFlag(&b.full, b.full && (!b.overBudget || b.isOverHalfFull())) // other buffers may have freed memory
 	if group := b.findGroup(); group != nil {
 		b.sendLone(group, e)
@@ -119,12 +124,12 @@ func (b *Buffer[T]) hasRoom(size, cost, chargeBefore int64) bool {
 
 // fitsSpec reports whether the spec's limits admit another message of the given size.
 func (b *Buffer[T]) fitsSpec(size int64) bool {
-	return int(b.heldCount) < b.spec.MaxMessages && b.heldBytes+size <= int64(b.spec.MaxBytes)
+	return b.spec.admits(int(b.heldCount)+1, b.heldBytes+size)
 }
 
 // isOverHalfFull reports whether twice the buffer's messages would exceed a limit of the spec, or the budget.
 func (b *Buffer[T]) isOverHalfFull() bool {
-	return b.spec != nil && (2*int(b.heldCount) > b.spec.MaxMessages || 2*b.heldBytes > int64(b.spec.MaxBytes) || !b.fitsBudget(2*b.charge))
+	return b.spec != nil && (!b.spec.admits(2*int(b.heldCount), 2*b.heldBytes) || !b.fitsBudget(2*b.charge))
 }
 
 // dropItem counts e as dropped because the buffer is full, and returns the gap that replaces it.
@@ -180,6 +185,12 @@ func (b *Buffer[T]) releaseBatch(batch []element[T]) {
 	b.announceRoom()
 }
 
+// addItem adds an item to the buffer's usage. The caller holds b.mu.
+func (b *Buffer[T]) addItem(size, cost int64) {
+	b.heldCount, b.heldBytes, b.heldCost = b.heldCount+1, b.heldBytes+size, b.heldCost+cost
+	b.updateCharge()
+}
+
 // subtractItem removes an item from the buffer's usage. The caller holds b.mu, and must then update the charge.
 func (b *Buffer[T]) subtractItem(item *T) {
 	b.heldCount--
@@ -191,24 +202,5 @@ func (b *Buffer[T]) subtractItem(item *T) {
 func (b *Buffer[T]) announceRoom() {
 	b.updateCharge()
 	b.setFlag(&b.full, b.full && b.isOverHalfFull())
-	wakeWaiters(&b.roomFreed)
-}
-
-// dropRemaining drops batch and the queue, and marks the Buffer closed. It is called when the claim is lost or
-// timeouts.SinkFlush has expired. extra is the number of undelivered messages minus b.heldCount, and since is the start
-// of those that are neither in batch nor queued.
-func (b *Buffer[T]) dropRemaining(batch []element[T], extra int, since time.Time) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, elements := range [][]element[T]{batch, b.queue} {
-		for i := range elements { // a gap may begin before the messages that precede it
-			since = times.Earlier(since, b.findStart(&elements[i]))
-		}
-	}
-	b.lostSince = &since
-	b.owner.Dropped(metrics.DropStopped, extra+int(b.heldCount))
-	b.heldCount, b.heldBytes, b.heldCost, b.suspectsCost, b.closed = 0, 0, 0, 0, true
-	b.updateCharge()
-	b.endDelivery()
 	wakeWaiters(&b.roomFreed)
 }

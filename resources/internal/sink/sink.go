@@ -242,8 +242,11 @@ func sortBySeq(messages []Message) []Message {
 // attempt makes one send attempt and records its metrics.
 func (s Sink) attempt(ctx context.Context, batch []Message) error {
 	start := time.Now()
+	s.retries.progress.attemptAt.Store(start.UnixNano())
 	err := s.target.send(ctx, batch)
-	s.countAttempt(batch, time.Since(start), err)
+	took := time.Since(start)
+	s.retries.progress.recordEnd(took, err)
+	s.countAttempt(batch, took, err)
 	return err
 }
 

@@ -1,0 +1,82 @@
+package cluster
+
+import (
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/base/stall"
+)
+
+// A feed's buffer is only in memory. So a planned stop gives the run time to deliver it or, after an edit that changes
+// only where and how it is delivered, passes it on to the next run.
+
+// leftover is the buffer of a hold between two runs.
+type leftover struct {
+	*stall.Leftover
+	spec json.RawMessage // of the run that has read the messages
+}
+
+// readSame reports whether two specs differ at most in how their messages are delivered.
+func readSame(a, b []byte) bool {
+	return hashWork(a, "sink", "buffer") == hashWork(b, "sink", "buffer")
+}
+
+// grantStop sets the terms on which the hold's run stops for the given cause. A flush ends early enough for the stop
+// itself, and a second for the hand-off: after 18 s of the default DrainTimeout.
+func (l *Loop) grantStop(h *hold, why error, now Instant) {
+	left := l.cfg.DrainTimeout
+	if l.leaving {
+		left = l.leaveDeadline.Sub(now)
+	}
+	stop := h.run.guard.FindStop()
+	stop.FlushUntil = time.Now().Add(left - l.term.timing.stop - time.Second)
+	stop.KeepsBuffer = errors.Is(why, ErrChanged) && h.keepsBuffer() && !l.mustLeave(h)
+	h.run.guard.SetStop(stop)
+}
+
+// hurryStop ends the patience of an optional move with a failing sink, once an operator is waiting for the run.
+func (l *Loop) hurryStop(h *hold) {
+	if h.run == nil {
+		return
+	}
+	if stop := h.run.guard.FindStop(); stop.IsOptional && l.mustStop(h) {
+		stop.IsOptional = false
+		h.run.guard.SetStop(stop)
+	}
+}
+
+// isFlushing reports whether the hold's run is a feed that takes longer than a usual stop to deliver its buffer.
+func (l *Loop) isFlushing(h *hold, now Instant) bool {
+	r := h.run
+	return r != nil && r.stopCause != nil && r.guard.HasJudge() && now.Sub(r.stopAt) > l.term.timing.stop
+}
+
+// keepsBuffer reports whether the hold is passing a buffer from one run to the next, or is about to.
+func (h *hold) keepsBuffer() bool {
+	return h.leftover != nil || h.run != nil && h.specChanged && h.run.guard.HasJudge() && readSame(h.run.spec, h.spec)
+}
+
+// collectLeftover takes the buffer that the returned run r has left, or has been stopped too early to take.
+func (h *hold) collectLeftover(r *run) {
+	if left := r.guard.TakeLeftover(); left != nil {
+		h.leftover = &leftover{left, r.spec}
+	}
+}
+
+// passLeftover gives the buffer of the last run to r, unless another edit has changed what the resource reads.
+func (h *hold) passLeftover(r *run) {
+	if h.leftover != nil && readSame(h.leftover.spec, r.spec) {
+		r.guard.PutLeftover(h.leftover.Leftover)
+		h.leftover = nil
+	}
+	h.discardLeftover()
+}
+
+// discardLeftover gives up the buffer of the last run, if the hold has one.
+func (h *hold) discardLeftover() {
+	if h.leftover != nil {
+		h.leftover.Discard()
+		h.leftover = nil
+	}
+}

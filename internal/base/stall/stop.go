@@ -1,0 +1,45 @@
+package stall
+
+import "time"
+
+// Stop has the terms of a planned stop. The zero Stop grants nothing.
+type Stop struct {
+	// FlushUntil is the time until which the run may deliver its buffer.
+	FlushUntil time.Time
+	// IsOptional means that nobody waits for the stop, so the run may use that time even if its sink has just failed.
+	IsOptional bool
+	// KeepsBuffer means that the next run is on this node, and differs only in sink or buffer. The run passes its
+	// messages on as a Leftover, and doesn't deliver them.
+	KeepsBuffer bool
+}
+
+// MayFlush reports whether the run may still deliver its buffer.
+func (s Stop) MayFlush() bool { return !s.KeepsBuffer && time.Now().Before(s.FlushUntil) }
+
+// SetStop sets the terms of the run's stop. The node calls it before it cancels the run.
+func (g *Guard) SetStop(s Stop) { g.stop.Store(&s) }
+
+// FindStop returns the terms of the run's stop. g may be nil.
+func (g *Guard) FindStop() Stop {
+	if g == nil || g.stop.Load() == nil {
+		return Stop{}
+	}
+	return *g.stop.Load()
+}
+
+// Leftover has the undelivered messages of a run, on their way to the next one.
+type Leftover struct {
+	Messages any    // opaque to the node
+	Discard  func() // accounts for their loss if no run takes them; it must not block
+}
+
+// PutLeftover stores l, which may be nil, for TakeLeftover.
+func (g *Guard) PutLeftover(l *Leftover) { g.leftover.Store(l) }
+
+// TakeLeftover removes and returns the stored Leftover, or nil. g may be nil.
+func (g *Guard) TakeLeftover() *Leftover {
+	if g == nil {
+		return nil
+	}
+	return g.leftover.Swap(nil)
+}

@@ -1,0 +1,74 @@
+package pipeline
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/stall"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/sink"
+)
+
+// CloseBuffer delivers the queue for as long as the stop allows, or leaves it to the next run; see sink.Buffer.Close
+// for completeUntil. Afterwards the kind may acknowledge the messages up to Settled, and store that position.
+func (f *Feed) CloseBuffer(completeUntil *time.Time) {
+	left := f.buffer.Close(completeUntil)
+	if left == nil {
+		return
+	}
+	stall.FindGuard(f.ctx).PutLeftover(&stall.Leftover{Messages: left, Discard: func() {
+		f.kind.Meter.Drop(f.key.Kind, metrics.DropStopped, left.Count())
+		f.Log(slog.LevelWarn, "messages lost", "count", left.Count(), "err", errStopped)
+	}})
+}
+
+// restoreLeftover queues the messages that the last run has left to this one.
+func (f *Feed) restoreLeftover() {
+	kept := stall.FindGuard(f.ctx).TakeLeftover()
+	if kept == nil {
+		return
+	}
+	left := kept.Messages.(*sink.Leftover)
+	f.restoredUntil = new(left.Complete)
+	f.queued.Add(uint64(len(left.Messages)))
+	f.buffer.Restore(left, func(m sink.Message) Item {
+		return Item{ID: m.ID, Type: m.Type, Subject: m.Subject, Data: m.Data, ContentType: m.ContentType, Since: left.Since}
+	})
+}
+
+// extendForGrace returns the context in which a feed without a buffer delivers, and a function to call once the sink is
+// open. With Config.HasGrace, that context outlasts the run as sink.Buffer.Close does. Close alone would not do, because
+// it takes no further messages, and a long response is queued in parts. held is Claim.Held.
+func (f *Feed) extendForGrace(held context.Context) (_ context.Context, begin func()) {
+	if !f.config.HasGrace || f.observer != nil {
+		return f.ctx, func() {}
+	}
+	extended, cancel := fence.WithCancel(held)
+	return extended, func() { context.AfterFunc(f.ctx, func() { f.awaitGrace(extended, cancel) }) }
+}
+
+// awaitGrace calls end when the feed has delivered what it has read: its queue is empty, and has stayed so for
+// timeouts.SinkFlush.
+func (f *Feed) awaitGrace(extended context.Context, end func()) {
+	f.buffer.AwaitDelivery()
+	if f.sinkFails.Load() {
+		end()
+		return
+	}
+	position := f.Position()
+	limit.CallAfter(extended, timeouts.SinkFlush.Duration(), func() {
+		stop := stall.FindGuard(extended).FindStop()
+		if stop.MayFlush() && extended.Err() == nil && (stop.IsOptional || f.Position() > position) {
+			f.awaitGrace(extended, end)
+		} else {
+			end()
+		}
+	})
+}
+
+// DeliveryContext returns a context that ends when the feed may send nothing more.
+func (f *Feed) DeliveryContext() context.Context { return f.deliveryCtx }
