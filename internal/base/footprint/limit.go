@@ -85,10 +85,14 @@ func (a *account) update(change func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	change()
-	limit, before := min(cmp.Or(a.runtimeLimit, debug.SetMemoryLimit(-1)), a.system), a.buffers.total()
+	runtimeLimit, ceiling := cmp.Or(a.runtimeLimit, debug.SetMemoryLimit(-1)), int64(ceilingPercent)
+	if a.runtimeLimit == 0 && runtimeLimit == math.MaxInt64 {
+		ceiling = unawareCeilingPercent
+	}
+	limit, before := min(runtimeLimit, a.system), a.buffers.total()
 	memory := max(limit-a.blocked, limit/2)
 	a.memory.Store(memory)
-	a.buffers.lendUpTo(memory/100*ceilingPercent-a.others, before)
+	a.buffers.lendUpTo(memory/100*ceiling-a.others, before)
 	if a.runtimeLimit > 0 {
 		// Garbage makes way for the sockets, but the collector keeps what it needs. Buffers are cheap to collect.
 		debug.SetMemoryLimit(min(max(limit-a.sockets, limit/2, 2*a.others+a.buffers.Used()/4*5), limit))

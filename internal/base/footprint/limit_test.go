@@ -55,7 +55,7 @@ func TestMemoryIsWhatTheSocketsLeaveOfTheLowerLimit(t *testing.T) {
 }
 
 func TestWorkingSinksKeepTheirRoomWhenTheMemoryShrinks(t *testing.T) {
-	a := newTestAccount(t, new(int64(800*mib)), math.MaxInt64)
+	a := newTestAccount(t, new(int64(800*mib)), 800*mib)
 	a.buffers.RecordUse(0, 400*mib)
 	a.update(func() { a.blocked = 400 * mib })
 	if got := a.buffers.FindFree() / mib; got != 40 || a.buffers.Covers(11*mib) {
@@ -63,6 +63,7 @@ func TestWorkingSinksKeepTheirRoomWhenTheMemoryShrinks(t *testing.T) {
 	}
 }
 
+// Twice the buffers must fit, because this program has not told its collector of the limit.
 func TestBuffersFollowARaisedLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		system := int64(10 * mib)
@@ -70,7 +71,7 @@ func TestBuffersFollowARaisedLimit(t *testing.T) {
 		a.readSystem = func() int64 { system *= 10; return system }
 		a.buffers.RecordUse(0, 1)
 		a.followSystem()
-		for _, want := range []int64{55, 550} {
+		for _, want := range []int64{35, 350} {
 			if got := a.buffers.total() / mib; got != want || debug.SetMemoryLimit(-1) != math.MaxInt64 {
 				t.Errorf("want %d MiB for buffers and a program's limit untouched, got %d and %d", want, got, debug.SetMemoryLimit(-1))
 			}

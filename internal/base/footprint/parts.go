@@ -12,6 +12,8 @@ const (
 	// The buffers also get what nothing else uses, until live data takes this much. Above it, collections would follow
 	// each other without a pause. With 460 MiB and 20 MiB of other data, they get 233 MiB with the reserve, not 115.
 	ceilingPercent = 55
+	// A program's collector may not know the limit, and then lets the heap grow to twice the live data.
+	unawareCeilingPercent = 35
 
 	// More than this gains nothing, because events can be read again.
 	maxReadAhead, maxEventCache = 16 << 20, 64 << 20
