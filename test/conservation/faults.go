@@ -45,7 +45,7 @@ func listFaults(seed uint64) []*fault {
 		{name: "etcd_away", resends: true, ttl: shortTTL, play: stopEtcd},
 		interruptRuns(loseMachine),
 		{name: "burst", lossless: true, resends: true, play: sendBurst},
-	}, chooseOverlaps(seed), badMessageFaults, batchFaults, []*fault{
+	}, chooseOverlaps(seed), backlogFaults, badMessageFaults, batchFaults, []*fault{
 		{
 			name: "sink_rejects_all", lossless: true, rejects: true, omit: omitUnbreakable,
 			play: rejectAllMessages,

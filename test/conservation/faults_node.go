@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/testing/fleet"
@@ -24,6 +25,9 @@ type interruption struct {
 
 var (
 	drainNode   = &interruption{name: "drain", isPlanned: true, spareNodes: 1, endRuns: moveFeedsBy((*stage).requestDrain)}
+	shutDown    = &interruption{name: "shutdown", isPlanned: true, spareNodes: 1, endRuns: moveFeedsBy((*stage).terminateHolder)}
+	restartRuns = &interruption{name: "restart", isPlanned: true, endRuns: restartFeeds}
+	editSinks   = &interruption{name: "sink_edit", isPlanned: true, endRuns: editRetries}
 	killWorker  = &interruption{name: "kill", spareNodes: 1, endRuns: moveFeedsBy((*stage).killHolder)}
 	killTwice   = &interruption{name: "two_kills", spareNodes: 2, endRuns: killTwoHolders}
 	loseMachine = &interruption{name: "machine_lost", leavesOut: true, ttl: shortTTL, spareNodes: 1, endRuns: moveFeedsBy((*stage).loseHolder)}
@@ -61,6 +65,12 @@ func moveFeedsBy(endRuns func(*stage)) func(*stage) {
 // requestDrain asks the holder to hand off its resources, and doesn't wait for that.
 func (s *stage) requestDrain() { must(s.t, s.post("/v1/nodes/"+s.node.ID+"/drain", object{})) }
 
+func (s *stage) terminateHolder() {
+	if code, err := s.node.Leave(newTimeoutContext(s.t)); code != 0 || err != nil {
+		s.t.Errorf("want the exit code 0 after SIGTERM, got %d (%v)", code, err)
+	}
+}
+
 func (s *stage) killHolder() { s.node.Worker.Kill() }
 
 func (s *stage) loseHolder() { s.node.KillBoth() }
@@ -85,14 +95,43 @@ func killTwoHolders(s *stage) {
 // addNeutralFilter adds a filter that excludes nothing. The edit restarts each feed, and changes nothing about its
 // source.
 func addNeutralFilter(s *stage) {
+	for _, f := range s.feeds {
+		f.addFilter("true")
+	}
+	s.renewRuns(func() { s.putSpecs(nil) })
+}
+
+// editRetries edits only the sink of each feed.
+func editRetries(s *stage) {
+	for _, f := range s.feeds {
+		f.sinkSpec["retry"].(object)["max"] = "301ms"
+	}
+	s.renewRuns(func() { s.putSpecs(nil) })
+}
+
+func restartFeeds(s *stage) {
+	s.renewRuns(func() {
+		var requests sync.WaitGroup
+		defer requests.Wait()
+		for _, f := range s.feeds { // each returns when the old run has stopped
+			requests.Go(func() {
+				if err := s.post("/v1/resources/"+f.key()+"/restart", object{}); err != nil {
+					s.t.Error(err)
+				}
+			})
+		}
+	})
+}
+
+// renewRuns calls endRuns while the sources send, and waits until each feed has a new run.
+func (s *stage) renewRuns(endRuns func()) {
 	s.readStatuses()
 	epochs := map[*feed]string{}
 	for _, f := range s.feeds {
 		epochs[f] = f.record.status.Epoch
-		f.addFilter("true")
 	}
 	s.sendDuring(func() {
-		s.putSpecs(nil)
+		endRuns()
 		s.awaitStatus("a new epoch", func(f *feed, got status) bool { return got.Epoch != "" && got.Epoch != epochs[f] })
 	})
 }

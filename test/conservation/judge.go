@@ -63,8 +63,8 @@ type record struct {
 	expires bool // the source replays only recent messages
 	warmUp  int  // the number of messages before the fault; the first of them may precede the first connection
 	sent    []message
-	// protected is the number of the last message that drm has buffered while only joins, trials or a sink's outage
-	// happened. Later ones may fall between the two connections of a move.
+	// protected is the number of the last message that drm has buffered while only joins, trials, planned stops or
+	// a sink's outage happened. Later ones may fall between the connections of two runs.
 	protected int
 
 	delivered, deadLetters, atSource map[int]bool // by number

@@ -15,8 +15,8 @@ const (
 	// wrong end of the outage doesn't cover them within transitTime.
 	outageMessages = 50
 
-	// During a transition, such as a hand-off, sources send faster, so that some messages are in flight. They stop
-	// early enough for a default buffer, however long the transition takes.
+	// During a transition, such as a hand-off, sources send faster, so that some messages are in flight. Their
+	// number is limited, because the transition may take long.
 	transitionPace     = 5 * time.Millisecond
 	transitionMessages = 200
 )
