@@ -104,12 +104,11 @@ func (s *Stream) accountForStart(info *jetstream.StreamInfo) {
 
 // mayDeleteUnread reports whether the stream may have deleted unread messages after the checkpoint. A stream that
 // retains messages for its consumers deletes those of other subjects all the time, but the reader's only at a limit.
-// The start of a new mirror also moves without a deletion: over the holes before its first message.
+// The start of an empty mirror also moves over the holes before its first message, which looks the same as a deletion.
 func (s *Stream) mayDeleteUnread(info *jetstream.StreamInfo) bool {
 	limits, state := info.Config, info.State
-	isNewMirror := s.isMirror && state.Msgs > 0 && s.checkpoint.Through == 0
 	mayHaveExpired := limits.MaxAge > 0 && time.Since(s.checkpoint.Time) >= limits.MaxAge
-	if limits.Retention == jetstream.LimitsPolicy && !isNewMirror || s.lostConsumer || mayHaveExpired {
+	if limits.Retention == jetstream.LimitsPolicy || s.lostConsumer || mayHaveExpired {
 		return true
 	}
 	return limits.Discard == jetstream.DiscardOld && (limits.MaxMsgs > 0 && int64(state.LastSeq-s.checkpoint.Through) > limits.MaxMsgs ||

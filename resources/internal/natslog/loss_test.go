@@ -223,9 +223,11 @@ func TestHolesOfAMirrorAreNoLosses(t *testing.T) {
 			})
 		}
 		s := r.open("")
-		r.poll(s, 0)
+		r.poll(s, 10) // leaves a pull waiting, without which the first hole may be a deletion
 		for i := range 3 {
-			s = r.restart(s, "")
+			if i > 0 {
+				s = r.restart(s, "")
+			}
 			publishAfterHole(i)
 			if losses := r.poll(s, 1); losses != nil {
 				t.Fatalf("%s: the losses are %v; want none", name, losses)
@@ -324,5 +326,30 @@ func TestPurgeOfAMirrorWithMaxAgeIsReported(t *testing.T) {
 	r.purge(jetstream.WithPurgeKeep(1))
 	if losses := r.poll(s, 0); !slices.Equal(losses, []int{-1}) {
 		t.Errorf("the losses are %v; want one of unknown size", losses)
+	}
+}
+
+// A mirror that was empty when the reader last saw it loses its first messages.
+func TestDeletionFromAnEmptyMirrorIsReported(t *testing.T) {
+	t.Parallel()
+	for _, filter := range []string{"", "orders.eu"} {
+		r := newRigOn(t, natstest.Start(t))
+		natstest.CreateStream(t, r.js, "ALL", "orders.>")
+		mirror, err := r.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "ORDERS", Mirror: &jetstream.StreamSource{Name: "ALL", FilterSubject: filter}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := r.open("")
+		r.poll(s, 0)
+		s = r.restart(s, "")
+		r.publish("orders.eu", 0, 5)
+		wait.UntilState(t, "the mirror has the messages", func() (bool, string) {
+			info, err := mirror.Info(t.Context())
+			return err == nil && info.State.LastSeq == 5, fmt.Sprint(info, err)
+		})
+		r.purge(jetstream.WithPurgeKeep(1))
+		if losses := r.poll(s, 0); !slices.Equal(losses, []int{-1}) {
+			t.Errorf("filter %q: the losses are %v; want one of unknown size", filter, losses)
+		}
 	}
 }
