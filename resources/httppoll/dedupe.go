@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -38,6 +39,9 @@ type dedupeWindow struct {
 
 	listRoom int // in addition to max
 	stale    int // the number of segments at the start that evict may remove
+
+	base, storedBase int64          // see generation.go
+	removed          []state.Change // by remove, until add returns them
 }
 
 // segment is a part of a dedupeWindow that is stored under one key.
@@ -48,7 +52,7 @@ type segment struct {
 }
 
 func newDedupeWindow(d dedupeSpec) *dedupeWindow {
-	return &dedupeWindow{max: d.Max, ttl: time.Duration(d.TTL)}
+	return &dedupeWindow{max: d.Max, ttl: d.chooseTTL()}
 }
 
 // load appends a stored segment. Call it in key order.
@@ -100,7 +104,8 @@ func (w *dedupeWindow) needsRefresh(s *segment, now time.Time) bool {
 	return now.Sub(s.createdAt) > w.ttl/4
 }
 
-// add adds items to the window and returns the writes that store the changed segments.
+// add adds items to the window and returns the writes that store all changes. The new items come first, so that a crash
+// between two writes doesn't repeat them in another generation.
 func (w *dedupeWindow) add(items []uint64, now time.Time) (changes []state.Change) {
 	var changed []*segment
 	for _, item := range items {
@@ -117,17 +122,48 @@ func (w *dedupeWindow) add(items []uint64, now time.Time) (changes []state.Chang
 	}
 	for _, s := range changed {
 		changes = append(changes, state.Change{Name: s.key(), Value: s.encode()})
+		w.removed = slices.DeleteFunc(w.removed, func(c state.Change) bool { return c.Name == s.key() })
 	}
+	changes, w.removed = slices.Concat(changes, w.listBaseChanges(), w.removed), nil
 	return changes
 }
 
+// remove removes the items that match, and reports whether there were any. The next call of add stores that. The last
+// segment stays even if it is empty, so that no number is used twice.
+func (w *dedupeWindow) remove(match func(item uint64) bool) bool {
+	size, stale := w.size, w.stale
+	var kept []*segment
+	for i, s := range w.segments {
+		before := len(s.items)
+		s.items = slices.DeleteFunc(s.items, match)
+		w.size -= before - len(s.items)
+		if len(s.items) == 0 && i < len(w.segments)-1 {
+			w.removed = append(w.removed, state.Change{Name: s.key(), Delete: true})
+			if i < stale {
+				w.stale--
+			}
+			continue
+		}
+		if kept = append(kept, s); len(s.items) < before {
+			w.removed = append(w.removed, state.Change{Name: s.key(), Value: s.encode()})
+		}
+	}
+	w.segments = kept
+	return w.size < size
+}
+
 // evict removes stale segments that are too old or have no room, and returns their deletions. Call it only at the end
-// of a poll, when the items that are still listed have been added again.
+// of a poll, when the items that are still listed have been added again. The last segment stays, as a guard against an
+// empty response, unless the spec expects items to return.
 func (w *dedupeWindow) evict(now time.Time) (changes []state.Change) {
-	for w.stale > 0 && len(w.segments) > 1 {
+	for w.stale > 0 && (len(w.segments) > 1 || w.size > 0 && w.ttl < defaultTTL) {
 		first := w.segments[0]
 		if w.size-len(first.items) < w.max+w.listRoom && now.Sub(first.createdAt) <= w.ttl+w.ttl/2 {
 			break
+		}
+		if len(w.segments) == 1 { // an empty one takes its place, so that no number is used twice
+			empty := w.openSegment(0, now)
+			changes = append(changes, state.Change{Name: empty.key(), Value: empty.encode()})
 		}
 		w.segments, w.size, w.stale = w.segments[1:], w.size-len(first.items), w.stale-1
 		changes = append(changes, state.Change{Name: first.key(), Delete: true})

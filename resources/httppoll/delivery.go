@@ -44,21 +44,27 @@ type delivery struct {
 	unflushed      int             // messages and gaps queued since the last delivery
 	unflushedBytes int             // of their data
 	continues      bool            // an earlier poll has read the first pages
+	endsList       bool            // the queued messages are the last of a pass; see lastlist.go
 	tally
+
+	// hasKey has the elements of keys[:indexed].
+	hasKey  map[uint64]bool
+	indexed int
 
 	// watermark is that of a stream. It is nil for a poll, which can't know since when the server has had an item.
 	watermark *pipeline.Watermark
 	endGap    func() // of a stream: queues its open gap
 }
 
-// tally is what the pages of a list add up to. It outlasts a failed request.
+// tally is what the pages of a list add up to. It outlasts the poll if the next one continues the pass.
 type tally struct {
 	added     int  // items queued
 	sharedIDs int  // listed items whose id is remembered as shared
 	listed    int  // listed items that are or will be in the window
 	anchored  bool // a known item was listed, or none is expected
 	seen      listing
-	partial   error // why a poll was only partly successful
+	partial   error    // why a poll was only partly successful
+	keys      []uint64 // of the items that listed counts, if the spec has no id
 }
 
 // resolveIDs returns the ids under which the items of p are delivered and remembered. Items that an earlier release has
@@ -71,7 +77,7 @@ func (d *delivery) resolveIDs(p *page) []string {
 			d.adoptLegacyItem(old[i], item, ids[i])
 		}
 	}
-	return ids
+	return d.numberCopies(p, ids)
 }
 
 // queueItems queues the items of p that are not in the dedupe window, and flushes after every batchSize items. ids is
@@ -82,7 +88,7 @@ func (d *delivery) queueItems(p *page, ids []string) error {
 			d.partial, d.record.Validators = errTooManyItems, polling.Validators{} // a 304 would end the report
 			return nil
 		}
-		d.queueItem(p, item, ids[i])
+		d.queueItem(p, item, ids[i], p.isNameless[i] || ids[i] != p.ids[i] || d.spec.expectsReturns())
 		if d.unflushed+len(d.refresh) >= batchSize || d.unflushedBytes >= batchBytes {
 			if err := d.flush(); err != nil {
 				return err
@@ -92,8 +98,9 @@ func (d *delivery) queueItems(p *page, ids []string) error {
 	return nil
 }
 
-// queueItem queues an item of p unless it is known, and remembers that it is listed.
-func (d *delivery) queueItem(p *page, item any, id string) {
+// queueItem queues an item of p unless it is known, and remembers that it is listed. mayReturn means that id can
+// stand for several changes; see generation.go.
+func (d *delivery) queueItem(p *page, item any, id string, mayReturn bool) {
 	key := hashKey(d.chooseKey(p, item, id))
 	needsRefresh, isKnown := d.known[key]
 	if isKnown {
@@ -104,7 +111,7 @@ func (d *delivery) queueItem(p *page, item any, id string) {
 	case isKnown && !needsRefresh:
 	case needsRefresh, d.isExisting(p):
 		d.refresh = append(d.refresh, key)
-	case d.queueMessage(p, item, pipeline.Item{ID: id, Type: typeItem}, key):
+	case d.queueMessage(p, item, pipeline.Item{ID: id, Type: typeItem}, key, mayReturn):
 		d.store.unsettled = append(d.store.unsettled, queuedItem{key, d.feed.Position()})
 		d.added++
 	default:
@@ -112,11 +119,12 @@ func (d *delivery) queueItem(p *page, item any, id string) {
 	}
 	d.known[key] = false
 	d.listed++
+	d.recordKey(key)
 }
 
 // queueMessage applies filter and transform to data, which is an item or the body of p. It queues the result as i, and
-// reports whether it did. key identifies the message in the backlog.
-func (d *delivery) queueMessage(p *page, data any, i pipeline.Item, key uint64) bool {
+// reports whether it did. key identifies the message in the backlog. mayReturn is as for queueItem.
+func (d *delivery) queueMessage(p *page, data any, i pipeline.Item, key uint64, mayReturn bool) bool {
 	wanted, err := d.spec.ShapeItem(d.feed, &i, data, p.original, p.makeItemEnv(data).WithID(i.ID))
 	isPoll := d.watermark == nil
 	if !isPoll {
@@ -134,6 +142,9 @@ func (d *delivery) queueMessage(p *page, data any, i pipeline.Item, key uint64) 
 	}
 	if !wanted {
 		return false
+	}
+	if mayReturn {
+		i.ID = d.store.window.nameChange(i.ID)
 	}
 	d.store.leftovers.reportGapBefore(key, d.feed)
 	d.unflushed, d.unflushedBytes = d.unflushed+1, d.unflushedBytes+len(i.Data)
@@ -242,6 +253,9 @@ func (d *delivery) deliverAndRecord(rec record) error {
 	d.refresh, d.unflushed, d.unflushedBytes = nil, 0, 0
 	if err := d.memory.AwaitSink(d.feed.Flush); err != nil {
 		return errors.Join(err, d.store.writeSettled(d.store.held, refresh))
+	}
+	if d.endsList {
+		d.forgetUnlisted()
 	}
 	return d.store.saveRecord(rec, refresh)
 }

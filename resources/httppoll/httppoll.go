@@ -21,7 +21,8 @@
 //   - No request is sent once the context's Err is not nil, and a resource never has two requests in flight.
 //   - A page takes a few times its size in memory, because the items of a large one are parsed one after another
 //     (format.go). Between polls, each remembered item takes 8 bytes.
-//   - No item that the last poll has listed is forgotten (dedupe.go).
+//   - No item that the last pass has listed is forgotten (dedupe.go). Without "id", all others are (lastlist.go).
+//   - A state that returns is a new change, and has a new message id (generation.go).
 //   - A poll that finds nothing new writes nothing, with four exceptions: the poll time if the interval is ten minutes
 //     or more, a server-requested delay of ten minutes or more, at most every ten minutes an ETag that changes while
 //     the content does not, and, once, the first sign that the list overlaps (listing.go).

@@ -17,9 +17,13 @@ func hashKey(id string) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// identifyItems sets p.ids. An item without an id of its own is identified by its hash.
+// identifyItems sets p.ids and p.isNameless. An item without an id of its own is identified by its hash.
 func (d *delivery) identifyItems(p *page) error {
 	p.ids = d.spec.IdentifyItems(d.feed, p.makeItemEnv(nil), p.Items)
+	p.isNameless = make([]bool, len(p.ids))
+	for i, id := range p.ids {
+		p.isNameless[i] = id == ""
+	}
 	return d.spec.hashNamelessItems(p)
 }
 

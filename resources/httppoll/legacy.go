@@ -7,6 +7,7 @@ import (
 	"golang.org/x/net/html/charset"
 
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 // Earlier releases read some bodies differently, and so stored other ids and hashes for them. To deliver nothing again,
@@ -19,6 +20,27 @@ import (
 // release that ignored XML namespaces, guessed encodings as for HTML, and hashed all bodies as JSON or as bytes. The
 // next complete poll recognises such ids and hashes too, and replaces them.
 const hashVersion = 2
+
+// countingVersion follows hashVersion. Up to 0.7, equal items without an id counted as one, so the first complete poll
+// can't tell which copies of a known item are new, and delivers none.
+const countingVersion = 3
+
+// adoptLegacyCopy makes the copy with the given id known if an earlier release has remembered the first, which has key.
+func (d *delivery) adoptLegacyCopy(key uint64, id string) {
+	if _, isKnown := d.known[key]; isKnown && d.record.Hashes < countingVersion && d.watermark == nil && !d.isKnown(id) {
+		d.known[hashKey(id)] = true
+	}
+}
+
+// upgradeRecord prepares a loaded record that an earlier release may have written.
+func (s *store) upgradeRecord() {
+	if s.record.OwnFrom == 0 {
+		s.record.OwnFrom = s.window.nextNumber()
+	}
+	if s.record.Hashes < countingVersion && s.spec.Emit == emitItems && s.spec.ID.Empty() {
+		s.record.Validators = polling.Validators{} // the copies are counted now, and not when the list has changed
+	}
+}
 
 // legacySpec returns the spec with the earlier rules for hashes.
 func (s *spec) legacySpec() *spec {

@@ -75,6 +75,9 @@ type page struct {
 	ids      []string // of Items; nil unless emit is "items"
 	repeated bool     // the last poll ended with this page
 
+	isNameless []bool // the element of ids is a hash
+	overlaps   bool   // items that an earlier page has too are the same ones, and no copies
+
 	lacksList bool // "items" has found null, a scalar or {}
 }
 
@@ -96,6 +99,7 @@ func (s *spec) parsePage(a *polling.Answer, sum [sha256.Size]byte, w *paging.Pag
 	p := s.newPage(a)
 	p.sum, p.Page, p.Cursor = sum, w.Number, w.Cursor
 	p.Time, p.PollTime = w.StartedAt(), w.StartedAt()
+	p.overlaps = s.Pagination.Type == paging.ByToken && s.Pagination.Next.Uses("items") || w.IsRepeat(sum) // such a token may be inclusive
 	if !s.needsParsedBody() && s.Format == formatJSON {
 		return p, nil
 	}

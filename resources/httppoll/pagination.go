@@ -14,11 +14,14 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/stream"
 )
 
+// pagesPerPoll is the number of new pages after which a poll leaves the rest to the next, unless the spec has max_pages.
+const pagesPerPoll = 100
+
 // progress describes an unfinished pass: one walk from the first page to the last, which may take several polls. The
 // cursor moves only at the end of a pass.
 //
 // Links and page tokens expire and may contain credentials, so the bookmark is not stored. Without one, a poll begins
-// at the first page, and pages up to PagesRead don't count toward max_pages.
+// at the first page, and pages up to PagesRead don't count toward its limit.
 type progress struct {
 	PagesRead int  `json:"pages_read,omitempty"`
 	Skipping  bool `json:"skipping,omitempty"` // this is the first pass, and skip_existing is set
@@ -31,7 +34,7 @@ type bookmark struct {
 	pager       paging.Pager
 	fingerprint string // empty if the page was not read
 	failedAt    int    // the number of the page whose request has failed, or 0
-	tally       tally  // before the page, if a request has failed
+	tally       tally  // before the page
 }
 
 // fingerprint identifies a page by its first item, or by its body unless emit is "items".
@@ -56,11 +59,11 @@ func (r *round) readPages() error {
 	if r.poller.interrupted, r.poller.deferred = nil, nil; from != nil {
 		*w, read = from.pager, max(read, from.pager.Number)
 	}
-	if from != nil && from.failedAt > 0 {
-		r.out.tally, r.out.continues, r.record.At = from.tally, true, w.StartedAt().UTC().Truncate(time.Second)
+	if from != nil {
+		r.resumePass(from, w)
 	}
-	r.lastPage = r.spec.Pagination.MaxPages
-	if !r.spec.Cursor.Extract.Empty() {
+	r.lastPage = cmp.Or(r.spec.Pagination.MaxPages, pagesPerPoll)
+	if r.spec.readsAllPages() {
 		r.lastPage += read
 	}
 	var last *bookmark
@@ -78,11 +81,27 @@ func (r *round) readPages() error {
 			return err
 		}
 		r.poller.onePageAtATime = r.poller.onePageAtATime && last == nil
+		r.hasAdvanced = r.hasAdvanced || last != nil && last.fingerprint != p.fingerprint()
 		last = &bookmark{pager: w.SavePosition(), fingerprint: p.fingerprint(), tally: r.out.tally}
 		if more, err := r.processPage(p, w, last); err != nil || !more {
 			return err
 		}
 	}
+}
+
+// readsAllPages reports whether a poll that has reached its limit of pages leaves the rest to the next one.
+func (s *spec) readsAllPages() bool { return s.Pagination.MaxPages == 0 || !s.Cursor.Extract.Empty() }
+
+// resumePass takes over what the pages before a bookmark have added up to. With a cursor, a pass may have any length, so
+// each poll that succeeds makes room in the dedupe window for itself.
+func (r *round) resumePass(from *bookmark, w *paging.Pager) {
+	if anchored := r.out.anchored; from.failedAt > 0 || r.spec.Cursor.Extract.Empty() {
+		r.out.tally, r.out.continues, r.record.At = from.tally, true, w.StartedAt().UTC().Truncate(time.Second)
+		if from.failedAt == 0 {
+			r.out.anchored = anchored
+		}
+	}
+	r.out.keys = slices.Clip(from.tally.keys) // another bookmark may have the elements beyond
 }
 
 // fetchPage requests the current page of w. The page is nil if the response was a 304, a stream or a repeat.
@@ -204,24 +223,27 @@ func (r *round) processPage(p *page, w *paging.Pager, mark *bookmark) (more bool
 	switch {
 	case err != nil:
 		return false, cmp.Or(r.out.flush(), r.spec.wrapTrouble(p.source, err))
+	case more && errors.Is(r.out.partial, errTooManyItems):
 	case more && !atLimit:
 		if more, err := r.leavePage(p, w); more || err != nil {
 			return more, err
 		}
-	case atLimit && hasCursor:
-		r.out.markPartial(fmt.Errorf("there are more than %d pages (pagination.max_pages); the next poll continues", r.spec.Pagination.MaxPages))
+	case atLimit && (hasCursor || r.spec.readsAllPages() && r.hasAdvanced):
+		r.out.markPartial(fmt.Errorf("there are more than %d pages; the next poll continues", p.Page))
 		return false, nil
+	case atLimit && r.spec.readsAllPages(): // or no poll would return to the first page
+		r.out.markPartial(fmt.Errorf("the %d pages up to page %d are empty or begin with the same item, so the rest was not read; check pagination", pagesPerPoll, p.Page))
 	case atLimit:
-		r.out.markPartial(fmt.Errorf("there are more than %d pages (pagination.max_pages); the rest was not read: raise that, or add a cursor", r.lastPage))
+		r.out.markPartial(fmt.Errorf("there are more than %d pages (pagination.max_pages); the rest was not read: remove that, or add a cursor", r.lastPage))
 	case w.StopReason != nil && hasCursor:
 		r.out.markPartial(fmt.Errorf("%w, so the cursor stays; check pagination", w.StopReason))
 		r.record.progress = progress{PagesRead: p.Page}
 		return false, nil
 	}
 	r.out.markPartial(w.StopReason)
-	r.record.Cursor, r.record.progress = w.Cursor, progress{}
+	r.record.Cursor, r.record.progress, r.isComplete = w.Cursor, progress{}, true
 	if !p.blank || p.Page > 1 {
-		r.record.Hashes = hashVersion
+		r.record.Hashes = countingVersion
 	}
 	return false, nil
 }

@@ -1,6 +1,7 @@
 package httppoll
 
 import (
+	"cmp"
 	"compress/gzip"
 	"encoding/json"
 	"errors"
@@ -180,7 +181,7 @@ func TestCursor(t *testing.T) {
 		"/l?since=7":     `{"l": []}`,
 	})
 	s := serve(t, usual)
-	spec := s.spec(t, `, "emit": "items", "items": "data.l", "pagination": {"type": "cursor", "param": "p", "next": "data.n"},
+	spec := s.spec(t, `, "emit": "items", "items": "data.l", "id": "data", "pagination": {"type": "cursor", "param": "p", "next": "data.n"},
 		"cursor": {"param": "since", "extract": "data.at", "initial": "5"}`)
 	h := rig.startPoller("a", spec)
 	data := func() (all string) {
@@ -754,4 +755,70 @@ func TestSkipExistingAcrossEdits(t *testing.T) {
 			rig.expectPoll(rig.startPoller(id, s.spec(t, step.fields)), step.want)
 		}
 	}
+}
+
+// listPages returns a handler for the numbers up to last, one on each page. Later pages have the items in beyond.
+func listPages(last int, beyond string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		page, _ := strconv.Atoi(cmp.Or(r.FormValue("p"), "1"))
+		items := beyond
+		if page <= last {
+			items = strconv.Itoa(page)
+		}
+		fmt.Fprintf(w, `{"page": %d, "list": [%s]}`, page, items)
+	}
+}
+
+// Without a cursor too, later polls read the pages beyond the hundredth, and the next pass repeats nothing.
+func TestNextPollContinuesWithoutACursor(t *testing.T) {
+	rig := newRig(t)
+	for id, c := range map[string]struct {
+		fields      string
+		moves       bool
+		first, last int
+	}{
+		"by-id":      {`}, "id": "data"`, false, 1, 230},
+		"by-content": {`}`, false, 1, 230},
+		"moving":     {`}`, true, 1, 230},
+		"short-ttl":  {`}, "id": "data", "dedupe": {"max": 1, "ttl": "1s"}`, false, 1, 230},
+		"filtered":   {`}, "filter": "data > 210"`, false, 211, 230},
+		"skipped":    {`}, "skip_existing": true`, false, 1, 0},
+		"max_pages":  {`, "max_pages": 100}`, false, 1, 100},
+	} {
+		s := serve(t, listPages(230, ""))
+		spec := s.spec(t, `, "emit": "items", "items": "data.list", "pagination": {`+paginations[0]+c.fields)
+		h := rig.startPoller(id, spec)
+		var got []string
+		for poll := range 6 {
+			if c.moves {
+				h = rig.startPoller(id, spec)
+			}
+			for _, segment := range h.store.window.segments {
+				segment.createdAt = segment.createdAt.Add(-time.Minute)
+			}
+			got = append(got, rig.pollData(h)...)
+			switch asked := len(s.queries()); {
+			case asked > 101 && !c.moves:
+				t.Errorf("%s: poll %d made %d requests; want at most 101", id, poll, asked)
+			case id == "max_pages":
+				rig.expectState(id, control.StatePartial, "the rest was not read")
+			case poll%3 < 2:
+				rig.expectState(id, control.StatePartial, "the next poll continues")
+			default:
+				rig.expectState(id, control.StateReady, "")
+			}
+		}
+		expectNumbers(t, id, got, c.first, c.last)
+	}
+}
+
+// A server that answers every page beyond the last with the last doesn't keep polls away from the first.
+func TestEndlessPagesLeadBackToTheFirst(t *testing.T) {
+	rig, s := newRig(t), serve(t, listPages(2, "2"))
+	h := rig.startPoller("a", s.spec(t, `, "emit": "items", "items": "data.list", "id": "data", "pagination": {`+paginations[0]+`}`))
+	rig.expectPoll(h, "1 2")
+	rig.expectPoll(h, "")
+	rig.expectState("a", control.StatePartial, "begin with the same item")
+	s.setHandler(listPages(3, "3"))
+	rig.expectPoll(h, "3")
 }

@@ -19,16 +19,22 @@ type round struct {
 	out    *delivery
 	record *record // of out
 
-	since          time.Time     // when the last successful poll started, or zero
+	since          time.Time     // when the last complete pass started, or zero
 	lastPage       int           // the number of the last page that this poll may request
 	unchanged      bool          // the response was a 304
+	hasAdvanced    bool          // two pages of this poll have begun with different items
+	isComplete     bool          // the pass has ended
 	requestedDelay time.Duration // see polling.Answer.Asked
 }
 
 func (p *poller) newRound(began time.Time) *round {
 	out := &delivery{spec: p.spec, feed: p.feed, store: p.store, memory: &p.memory, record: p.store.record, startedAt: began}
 	out.record.Last = polling.Last{At: began.UTC().Truncate(time.Second)}
-	return &round{poller: p, spec: p.spec, out: out, record: &out.record, since: p.store.record.At}
+	r := &round{poller: p, spec: p.spec, out: out, record: &out.record}
+	if p.store.record.PagesRead == 0 {
+		r.since = p.store.record.At
+	}
+	return r
 }
 
 // run performs the poll. The error is a *polling.Trouble if a retry may help.
@@ -69,21 +75,30 @@ func (r *round) finish() error {
 	if !r.mayListMoreLeftovers() {
 		r.out.store.leftovers.reportLost(r.out.feed)
 	}
-	r.out.store.leftovers.preceding = nil // the next poll may have no page
-	if r.spec.Pagination.Type != paging.None {
-		r.reportMovedList() // only the last page can show it
-	}
-	if err := r.recordListing(); err != nil {
+	r.out.store.leftovers.preceding = nil                                  // the next poll may have no page
+	continues := r.record.bookmark != nil && r.spec.Cursor.Extract.Empty() // the other pages have items that must stay known
+	if continues {
+		r.record.Listing.Interrupted = r.out.store.record.Listing.Interrupted
+	} else if err := r.endList(); err != nil {
 		return err
 	}
-	r.out.recordLength()
 	if r.requestedDelay >= polling.Long {
 		r.record.Until = r.out.startedAt.UTC().Truncate(time.Second).Add(r.requestedDelay)
 	}
-	if err := r.out.deliverAndRecord(*r.record); err != nil || r.out.known == nil {
+	if err := r.out.deliverAndRecord(*r.record); err != nil || r.out.known == nil || continues {
 		return err
 	}
 	return r.out.store.forgetOldItems()
+}
+
+// endList compares the list with the last one, and prepares the record for the next.
+func (r *round) endList() error {
+	if r.spec.Pagination.Type != paging.None {
+		r.reportMovedList() // only the last page can show it
+	}
+	r.out.recordLength()
+	r.out.endsList = r.isComplete && r.out.known != nil && r.spec.comparesLists()
+	return r.recordListing()
 }
 
 // mayListMoreLeftovers reports whether the next poll may find messages that the last run has left over: the pass
@@ -137,7 +152,7 @@ func (r *round) queueChange(p *page) error {
 	}
 	r.record.Print, r.record.Content = raw, content
 	if !r.out.isExisting(p) {
-		r.record.Changes++
+		r.record.Changes = cmp.Or(r.record.Changes, r.record.Spec) + 1 // beyond those of a deleted resource of this name
 		r.queueBody(p, content, fmt.Sprintf("%d-%s", r.record.Changes, raw))
 	}
 	return nil
@@ -150,5 +165,5 @@ func (r *round) queueBody(p *page, hash, id string) {
 	if p.table != nil && r.spec.Transform.Empty() {
 		p.body = p.table.encodeRows()
 	}
-	r.out.queueMessage(p, p.Data, pipeline.Item{ID: cmp.Or(id, r.out.feed.GenerateID()), Type: typeBody, Data: p.body}, hashKey(hash))
+	r.out.queueMessage(p, p.Data, pipeline.Item{ID: cmp.Or(id, r.out.feed.GenerateID()), Type: typeBody, Data: p.body}, hashKey(hash), false)
 }

@@ -43,7 +43,7 @@ var itemCases = map[string]struct {
 	"no id, so by content": {
 		byID,
 		[]string{`{"list": [{"a": 1}, {"id": null, "a": 1}, {"a": 1}]}`, `{"list": [{"a": 1}]}`},
-		[]string{`*={"a":1}|*={"id":null,"a":1}`, ``},
+		[]string{`*={"a":1}|*={"id":null,"a":1}|*={"a":1}`, ``},
 		control.StateReady, "check the spelling",
 	},
 	"the body is the list": {`, "emit": "items"`, []string{`["x", 9007199254740993]`, `["x"]`}, []string{`*="x"|*=9007199254740993`, ``}, control.StateReady, ""},

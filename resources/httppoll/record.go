@@ -23,7 +23,7 @@ type record struct {
 	Origin  string       `json:"origin,omitempty"` // see spec.cursorOrigin
 	Listing listing      `json:"listing,omitzero"`
 	Length  int          `json:"length,omitempty"` // see dedupeWindow.trackLength
-	Hashes  int          `json:"hashes,omitempty"` // see hashVersion
+	Hashes  int          `json:"hashes,omitempty"` // see hashVersion and countingVersion
 
 	// OwnFrom is the first segment of the dedupe window that has no keys of an earlier release; see legacy.go.
 	OwnFrom uint64 `json:"own_from,omitempty"`

@@ -1,6 +1,7 @@
 package httppoll
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -63,8 +64,13 @@ type spec struct {
 // dedupeSpec configures how many delivered items are remembered, and for how long.
 type dedupeSpec struct {
 	Max int              `json:"max" min:"1" max:"100000"`
-	TTL cluster.Duration `json:"ttl" min:"1s" max:"8760h"` // since an item was last listed
+	TTL cluster.Duration `json:"ttl" min:"1s" max:"8760h"` // since an item was last listed; 0 if the spec has none
 }
+
+// defaultTTL applies without dedupe.ttl, unless spec.comparesLists forgets an item earlier.
+const defaultTTL = 24 * time.Hour
+
+func (d dedupeSpec) chooseTTL() time.Duration { return cmp.Or(time.Duration(d.TTL), defaultTTL) }
 
 // cursorSpec configures the cursor, a value that is sent so that the server omits data it has already returned.
 type cursorSpec struct {
@@ -84,8 +90,8 @@ func defaults() spec {
 		CSV:        csvSpec{SkipRows: detectHeader},
 		Emit:       emitChanged,
 		EmitGaps:   true,
-		Dedupe:     dedupeSpec{Max: 10_000, TTL: cluster.Duration(24 * time.Hour)},
-		Pagination: paging.Spec[pageEnv]{Type: paging.None, MaxPages: 100},
+		Dedupe:     dedupeSpec{Max: 10_000},
+		Pagination: paging.Spec[pageEnv]{Type: paging.None},
 	}
 }
 

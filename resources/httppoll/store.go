@@ -61,7 +61,7 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 		return err
 	}
 	stamp := control.NewStamp(c)
-	empty := record{Hashes: hashVersion, Skipping: true, Account: stamp}
+	empty := record{Hashes: countingVersion, Skipping: true, Account: stamp}
 	s.window, s.record = newDedupeWindow(s.spec.Dedupe), empty
 	for _, r := range records {
 		switch {
@@ -72,6 +72,10 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 			}
 		case r.Name == leftoversName:
 			s.leftovers.load(r.Value)
+		case r.Name == generationName:
+			if err := s.window.loadBase(r); err != nil {
+				return err
+			}
 		case r.Name == acceptedName && string(r.Value) == s.sinkHash:
 			s.isSinkStored, s.backlog.sinkHasWorked = true, true
 		case strings.HasPrefix(r.Name, seenDir):
@@ -90,9 +94,10 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 	case s.record.Account != stamp:
 		s.record.Account, s.unsaved = stamp, true
 	}
-	if s.record.OwnFrom == 0 {
-		s.record.OwnFrom = s.window.nextNumber()
+	if len(s.window.segments) == 0 {
+		s.window.base = c.SpecRev
 	}
+	s.upgradeRecord()
 	s.record.Skipping = s.record.Skipping && s.spec.SkipExisting
 	if rev := c.SpecRev; s.record.Spec != rev {
 		// The spec was put again. The user expects a poll now, and different headers or credentials may change the
@@ -135,6 +140,7 @@ func (s *store) saveRecord(r record, refresh []uint64) error {
 	long := time.Duration(s.spec.Interval) >= polling.Long // the next holder must know whether a poll was missed
 	moved := old.EventID != r.EventID || old.Stream != r.Stream
 	urgent := len(refresh)+len(s.unsettled) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Print != r.Print || old.Changes != r.Changes || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
+	urgent = urgent || old.Hashes != r.Hashes && s.spec.Emit == emitItems
 	urgent = urgent || old.Length != r.Length || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping || old.Listing.Interrupted != r.Listing.Interrupted
 	changed := old.Validators != r.Validators || old.responseState != r.responseState
 	s.setRecord(r)

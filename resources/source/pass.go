@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -18,6 +19,8 @@ const (
 	maxAttempts = 3
 	// maxListGrowth limits the memory for the entries of all pages, in multiples of max_body.
 	maxListGrowth = 10
+	// pagesPerPoll is the number of pages after which a poll applies the entries so far, and leaves the rest to the next.
+	pagesPerPoll = 10_000
 )
 
 // pass is one reading of the list, from its first page to its last. If a page fails, the next poll continues there: a
@@ -32,17 +35,24 @@ type pass struct {
 	unread     error              // why there may be further pages
 }
 
-// readList returns a finished pass. If mayRepeat is set, it returns nil for a list without pagination that is the same
-// as last time.
+// readList returns a pass that is finished, or has read pagesPerPoll more pages. If mayRepeat is set, it returns nil for
+// a list without pagination that is the same as last time.
 func (rc *reconciler) readList(began time.Time, mayRepeat bool) (list *pass, err error) {
 	list, rc.interrupted, rc.outcome.Asked = rc.interrupted, nil, 0
 	if list == nil {
 		list = &pass{desired: desiredSet{specs: map[cluster.Key]desiredSpec{}}}
 		list.pager, err = rc.spec.requests.Begin("", began, rc.hidden)
 	}
-	pagesBefore := list.desired.pages
-	for more := true; more && err == nil; {
+	pagesBefore, entriesBefore, more := list.desired.pages, len(list.desired.specs), true
+	for list.unread = nil; more && err == nil && list.desired.pages-pagesBefore < cmp.Or(rc.spec.Pagination.MaxPages, pagesPerPoll); {
 		more, err = rc.readPage(list, mayRepeat && rc.spec.Pagination.Type == paging.None)
+	}
+	switch {
+	case !more, err != nil:
+	case len(list.desired.specs) > entriesBefore:
+		list.unread, rc.interrupted = fmt.Errorf("there are more than %d pages; the next poll continues", list.desired.pages), list
+	default: // or no poll would return to the first page
+		list.unread = fmt.Errorf("the %d pages up to page %d have no new entry; check pagination", pagesPerPoll, list.desired.pages)
 	}
 	if failure, ok := errors.AsType[*polling.Trouble](err); ok && list.desired.pages > 0 {
 		if failure.State != control.StateThrottled {
@@ -115,7 +125,7 @@ func (l *pass) addPage(s *spec, a *polling.Answer, sum [sha256.Size]byte) (more 
 		l.unread = fmt.Errorf("%w; check pagination", l.pager.StopReason)
 	case !more:
 		l.unread = s.checkLastPage(p)
-	case p.env.Page >= s.Pagination.MaxPages:
+	case p.env.Page == s.Pagination.MaxPages:
 		l.unread = fmt.Errorf("there are more than %d pages; raise pagination.max_pages", p.env.Page)
 	case l.desired.size > maxSize:
 		l.unread = fmt.Errorf("the entries of %d pages take more than %d MiB; raise max_body to read the rest", p.env.Page, maxSize>>20)

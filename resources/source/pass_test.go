@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
 // pagedList serves entries in pages of two. Each letter of ids is an entry.
@@ -235,5 +237,29 @@ func TestPaginationMistakes(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v; want %s", fields, err, want)
 		}
+	}
+}
+
+// A list with more pages than one poll reads takes several, and only its end can remove a resource.
+func TestNextPollContinuesALongList(t *testing.T) {
+	long.SkipUnlessLong(t)
+	t.Parallel()
+	const lastPage = 10_001
+	rig, s := newRig(t), serve(t, `{"data": [{"id": "a", "url": "wss://x.example/1"}]}`)
+	h := rig.startSource("s", s.spec(t, `, "max_removal": 1`+byLink))
+	h.pollOnce(t)
+	s.setHandler(func(w http.ResponseWriter, r *http.Request) {
+		page, _ := strconv.Atoi(cmp.Or(r.FormValue("page"), "1"))
+		if page < lastPage {
+			w.Header().Set("Link", fmt.Sprintf("<?page=%d>; rel=next", page+1))
+		}
+		entry := map[int]string{1: `{"id": "b", "url": "wss://x.example/1"}`, lastPage: `{"id": "c", "url": "wss://x.example/1"}`}[page]
+		fmt.Fprintf(w, `{"data": [%s]}`, entry)
+	})
+	for i, step := range []struct{ want, wantText string }{
+		{"a=1 b=1", "the next poll continues"}, {"a=1 b=1 c=1", ""}, {"a=1 b=1 c=1", "the next poll continues"}, {"b=1 c=1", ""},
+	} {
+		h.pollOnce(t)
+		rig.expect(fmt.Sprint("poll ", i), step.want, "s", step.wantText)
 	}
 }

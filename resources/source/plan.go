@@ -147,7 +147,9 @@ func (rc *reconciler) makePlan(list *pass, owner ownership) (*plan, error) {
 		p.limitRemovals(desired, owner, rc.spec.MaxRemoval)
 		rc.withholdRemovals(p, desired)
 	} else {
-		p.remove, p.countAtRefusal, rc.absences = nil, owner.countAtRefusal, absences{}
+		if p.remove, p.countAtRefusal = nil, owner.countAtRefusal; rc.interrupted == nil { // otherwise the pass may yet reach the end
+			rc.absences = absences{}
+		}
 		p.problems = append(p.problems, problem{err: fmt.Errorf("the list is incomplete, so nothing is removed: %w", list.unread)})
 	}
 	marks := make([]*cluster.Op, len(p.remove))

@@ -79,7 +79,7 @@ type specEnv struct {
 // readSpec decodes and validates a spec.
 func (r *Runner) readSpec(raw []byte) (*spec, error) {
 	s := spec{Spec: polling.Defaults(), Format: formatJSON, MaxRemoval: 0.5, Recheck: cluster.Duration(time.Hour)}
-	s.Pagination = paging.Spec[pageEnv]{Type: paging.None, MaxPages: 10_000}
+	s.Pagination = paging.Spec[pageEnv]{Type: paging.None}
 	kinds := r.o.Kinds
 	if r.o.Others != nil {
 		kinds = slices.Concat(kinds, r.o.Others())

@@ -75,7 +75,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A cursor never passes an unread page.", broken: "the cursor advances at max_pages",
-		edits: []edit{{"resources/httppoll/pagination.go", "case atLimit && hasCursor:", "case atLimit && hasCursor:\nr.record.Cursor, r.record.progress = w.Cursor, progress{}"}},
+		edits: []edit{{"resources/httppoll/pagination.go", "&& r.hasAdvanced):", "&& r.hasAdvanced):\nr.record.Cursor, r.record.progress = w.Cursor, progress{}"}},
 		in:    "resources/httppoll", test: "TestPagesBeyondTheLimit", output: `delivered`,
 	},
 	{
@@ -100,7 +100,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "An item of the previous list stays in the dedupe window.", broken: "a listed item is evicted early",
-		edits: []edit{{"resources/httppoll/dedupe.go", "<= w.ttl+w.ttl/2", "<= w.ttl/2"}, {"resources/httppoll/dedupe.go", "for w.stale > 0 && len", "for len"}},
+		edits: []edit{{"resources/httppoll/dedupe.go", "<= w.ttl+w.ttl/2", "<= w.ttl/2"}, {"resources/httppoll/dedupe.go", "for w.stale > 0 && (len", "for (len"}},
 		in:    "resources/httppoll", test: "TestWindow", output: `is not known`,
 	},
 	{
@@ -190,7 +190,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "No item of the last poll is forgotten.", broken: "the window has only dedupe.max items",
-		edits: []edit{{"resources/httppoll/dedupe.go", "for w.stale > 0 && len", "for len"}},
+		edits: []edit{{"resources/httppoll/dedupe.go", "for w.stale > 0 && (len", "for (len"}},
 		in:    "resources/httppoll", test: "TestListLongerThanDedupeMax", output: `poll 1 delivered`,
 	},
 	{

@@ -87,7 +87,7 @@ func (pg *Pager) Advance(p Page) (more bool, err error) {
 	}
 	seenAt := pg.visited[pg.hashRequest(to)]
 	// Page numbers never form a cycle, so a server that ignores them is detected by a repeated body.
-	isRepeat := pg.plan.pageType == ByPage && pg.Number > 1 && p.Sum == pg.prevSum
+	isRepeat := pg.plan.pageType == ByPage && pg.IsRepeat(p.Sum)
 	switch {
 	case !httpclient.SameOrigin(to.url, pg.first.url):
 		pg.StopReason = fmt.Errorf("page %d leads to another origin, %s://%s, where no credentials are sent; the pages there were not read", pg.Number, to.url.Scheme, to.url.Host)
@@ -104,6 +104,12 @@ func (pg *Pager) Advance(p Page) (more bool, err error) {
 		return true, nil
 	}
 	return false, nil
+}
+
+// IsRepeat reports whether the current page, whose body has the hash sum, is the one before it again. Only a Link header
+// can lead on from there.
+func (pg *Pager) IsRepeat(sum [sha256.Size]byte) bool {
+	return pg.Number > 1 && sum == pg.prevSum && (pg.plan.pageType != ByLink || pg.plan.hasNext)
 }
 
 // IsAtCursor reports whether the request for the current page is the one with which a new pass would begin.

@@ -34,7 +34,7 @@ type Spec[E any] struct {
 	// by Type: the token, the URL, or whether there are more pages; "", null or false ends the list
 	Next     expr.Expression[E, any] `json:"next"`
 	Param    string                  `json:"param"`
-	MaxPages int                     `json:"max_pages" min:"1" max:"100000"`
+	MaxPages int                     `json:"max_pages" min:"1" max:"100000"` // 0 if the spec has none
 }
 
 // Env is the environment of the placeholders in url, query, headers and body. Its time is that of the first page, so
