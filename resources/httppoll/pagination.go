@@ -81,12 +81,25 @@ func (r *round) readPages() error {
 			return err
 		}
 		r.poller.onePageAtATime = r.poller.onePageAtATime && last == nil
-		r.hasAdvanced = r.hasAdvanced || last != nil && last.fingerprint != p.fingerprint()
+		r.compareItems(p)
 		last = &bookmark{pager: w.SavePosition(), fingerprint: p.fingerprint(), tally: r.out.tally}
 		if more, err := r.processPage(p, w, last); err != nil || !more {
 			return err
 		}
 	}
+}
+
+// compareItems records whether p differs from the first page of this poll.
+func (r *round) compareItems(p *page) {
+	if r.hasAdvanced || r.spec.Pagination.Type == paging.None {
+		return
+	}
+	items := p.fingerprint()
+	if p.ids != nil {
+		items = shortHash(p.ids...)
+	}
+	r.firstItems = cmp.Or(r.firstItems, items)
+	r.hasAdvanced = items != r.firstItems
 }
 
 // readsAllPages reports whether a poll that has reached its limit of pages leaves the rest to the next one.
@@ -223,7 +236,7 @@ func (r *round) processPage(p *page, w *paging.Pager, mark *bookmark) (more bool
 	switch {
 	case err != nil:
 		return false, cmp.Or(r.out.flush(), r.spec.wrapTrouble(p.source, err))
-	case more && errors.Is(r.out.partial, errTooManyItems):
+	case more && errors.Is(r.out.partial, errTooManyItems): // later pages would deliver nothing
 	case more && !atLimit:
 		if more, err := r.leavePage(p, w); more || err != nil {
 			return more, err
@@ -232,7 +245,7 @@ func (r *round) processPage(p *page, w *paging.Pager, mark *bookmark) (more bool
 		r.out.markPartial(fmt.Errorf("there are more than %d pages; the next poll continues", p.Page))
 		return false, nil
 	case atLimit && r.spec.readsAllPages(): // or no poll would return to the first page
-		r.out.markPartial(fmt.Errorf("the %d pages up to page %d are empty or begin with the same item, so the rest was not read; check pagination", pagesPerPoll, p.Page))
+		r.out.markPartial(fmt.Errorf("the last %d pages had the same items, or none, so the rest was not read; check pagination", pagesPerPoll))
 	case atLimit:
 		r.out.markPartial(fmt.Errorf("there are more than %d pages (pagination.max_pages); the rest was not read: remove that, or add a cursor", r.lastPage))
 	case w.StopReason != nil && hasCursor:

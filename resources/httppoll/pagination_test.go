@@ -818,7 +818,7 @@ func TestEndlessPagesLeadBackToTheFirst(t *testing.T) {
 	h := rig.startPoller("a", s.spec(t, `, "emit": "items", "items": "data.list", "id": "data", "pagination": {`+paginations[0]+`}`))
 	rig.expectPoll(h, "1 2")
 	rig.expectPoll(h, "")
-	rig.expectState("a", control.StatePartial, "begin with the same item")
+	rig.expectState("a", control.StatePartial, "had the same items")
 	s.setHandler(listPages(3, "3"))
 	rig.expectPoll(h, "3")
 }

@@ -22,7 +22,8 @@ type round struct {
 	since          time.Time     // when the last complete pass started, or zero
 	lastPage       int           // the number of the last page that this poll may request
 	unchanged      bool          // the response was a 304
-	hasAdvanced    bool          // two pages of this poll have begun with different items
+	firstItems     string        // a hash of the items of the first page that this poll has read
+	hasAdvanced    bool          // a later page had others
 	isComplete     bool          // the pass has ended
 	requestedDelay time.Duration // see polling.Answer.Asked
 }
@@ -75,8 +76,9 @@ func (r *round) finish() error {
 	if !r.mayListMoreLeftovers() {
 		r.out.store.leftovers.reportLost(r.out.feed)
 	}
-	r.out.store.leftovers.preceding = nil                                  // the next poll may have no page
-	continues := r.record.bookmark != nil && r.spec.Cursor.Extract.Empty() // the other pages have items that must stay known
+	r.out.store.leftovers.preceding = nil // the next poll may have no page
+	// Without a cursor, the items of all pages must stay known until the pass ends.
+	continues := r.record.bookmark != nil && r.spec.Cursor.Extract.Empty()
 	if continues {
 		r.record.Listing.Interrupted = r.out.store.record.Listing.Interrupted
 	} else if err := r.endList(); err != nil {
