@@ -251,6 +251,9 @@ func (n *schemaNode) formatLimits() string {
 // formatDefault returns the default of the field name, or "" if it is empty. The schemas omit zero values.
 func (n *schemaNode) formatDefault(name string) string {
 	zero := map[string]any{"boolean": false, "integer": 0, "number": 0, "duration": "0s", "size": "0B"}
+	if name == "ttl" || name == "max_pages" { // zero is out of their range, and their text says what applies without them
+		zero = nil
+	}
 	for _, value := range []any{n.Default, lateDefaults[name], zero[n.formatType()]} {
 		if value != nil {
 			return formatValue(value)
