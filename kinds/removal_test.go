@@ -164,12 +164,11 @@ func TestFeedsThatArePutBack(t *testing.T) {
 	const web = `"headers": {"Token": "USER"}, "network": {"allow_http": true}`
 	for name, feed := range map[string]struct {
 		kind, spec, record string // record is the name of the stored position, if there is one
-		endsWithEdit       bool
 	}{
 		"poll": {kind: "http_poll", record: "poll", spec: `{"url": "http://HTTP/poll", "interval": "100ms", "min_interval": "100ms", "emit": "items",
 			"items": "data.items", "id": "data.n", "cursor": {"param": "after", "extract": "data.last"}, ` + web + `}`},
 		"sse": {kind: "http_poll", record: "poll", spec: `{"url": "http://HTTP/sse", "stream": "sse", ` + web + `}`},
-		"session": {kind: "websocket", record: "resume", endsWithEdit: true, spec: `{"url": "ws://HTTP/socket?after=${resume.n ?? ''}",
+		"session": {kind: "websocket", record: "resume", spec: `{"url": "ws://HTTP/socket?after=${resume.n ?? ''}",
 			"resume": {"capture": {"n": "data.n"}, "persist_every": "100ms", "max_age": "1h"}, ` + web + `}`},
 		"socket": {kind: "websocket", spec: `{"url": "ws://HTTP/socket", ` + web + `}`},
 		"stream": {kind: "redis", record: "cursor", spec: `{"url": "redis://USER@REDIS", "password": "secret", "mode": "stream", "stream": {"key": "numbers"}}`},
@@ -195,7 +194,7 @@ func TestFeedsThatArePutBack(t *testing.T) {
 				continues bool
 			}{
 				{"pruned", prune, "a", replays},
-				{"edited", pause, "b", replays && !feed.endsWithEdit},
+				{"edited", pause, "b", replays},
 				{"removed", remove, "b", replays},
 				{"removed for another account", remove, "c", false},
 				{"pruned for another account", prune, "a", false},

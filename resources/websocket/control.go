@@ -108,14 +108,14 @@ func (s *session) scheduleResubscribe(field string, m received) {
 	if s.resub == nil {
 		s.resub = &resubscribeState{backoff: s.spec.Reconnect.Pauses(0), sentAt: s.openedAt}
 	}
+	cause := fmt.Errorf("%s: the subscriptions will be sent again%s", field, quoteReason(m))
+	s.openSubscriptionGap(cause)
 	r := s.resub
 	if !r.dueAt.IsZero() {
 		return // another response to the same attempt
 	}
 	now := time.Now()
 	r.dueAt = now.Add(r.backoff.Next(now.Sub(r.sentAt)))
-	cause := fmt.Errorf("%s: the subscriptions will be sent again%s", field, quoteReason(m))
-	s.openSubscriptionGap(cause)
 	s.feed.Log(slog.LevelWarn, "subscription refused or ended", "retry_in", r.dueAt.Sub(now).Round(time.Millisecond), "err", cause)
 	s.showConnected(cause)
 }
@@ -132,7 +132,7 @@ func (s *session) resubscribeIfDue() error {
 		return nil
 	}
 	now := time.Now()
-	r.dueAt, r.sentAt = time.Time{}, now
+	r.dueAt, r.sentAt, s.gapEndsAt = time.Time{}, now, nil
 	r.acceptedAt = times.Later(now.Add(r.backoff.Ceiling()), now.Add(5*time.Second))
 	return s.subscribe()
 }

@@ -66,7 +66,7 @@ var verdictReasons = map[verdict]string{
 
 // awaitEvidence prepares judging the resume of a new connection.
 func (s *session) awaitEvidence() {
-	s.gapIsCertain = s.gap != nil && (s.gapIsCertain || !s.resumed)
+	s.gapIsCertain = s.gap != nil && s.gapIsCertain
 	s.evidence = evidence{awaited: s.resumed && !s.gapIsCertain, outdated: s.resumed && s.resume.isOutdated()}
 	if old := s.oldSession; old != nil && s.gap == nil {
 		from := old.transport.watermark.FindGapStart()
@@ -109,7 +109,7 @@ func (rs *resumeState) observe(captured map[string]any, isData bool, e *evidence
 	defer rs.mu.Unlock()
 	for name := range rs.spec.Capture {
 		t := rs.traits[name]
-		previous, known := formatCaptured(rs.latest.values[name])
+		previous, known := formatCaptured(rs.valuesLocked()[name])
 		next, found := formatCaptured(captured[name])
 		switch {
 		case found && !slices.Contains(e.captured, name):

@@ -13,7 +13,6 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
@@ -23,11 +22,13 @@ import (
 // failure is a pipeline.Failure with what it means for the connection and its tokens.
 type failure struct {
 	pipeline.Failure
-	keepOpen bool // the connection stays open until its replacement is
-	token    tokenVerdict
+	keepOpen    bool // the connection stays open until its replacement is
+	hasFallback bool // the attempt was for resume.url, and the next is for the primary URL
+	closeCode   int  // of the server's close frame, or 0
+	token       tokenVerdict
 }
 
-// minAttempts is how often a request is tried before temporary failures lead to a fallback.
+// minAttempts is how often a request is tried before its failures lead to a fallback.
 const minAttempts = 3
 
 // newFailure returns a failure in state backing_off with a formatted error.
@@ -101,11 +102,6 @@ func (s *session) classifyError(err error) *failure {
 			s.resume.reset()
 		}
 		return s.closeFailure(closed)
-	case errors.Is(err, websocket.ErrReadLimit):
-		cause := newFailure(pipeline.RetryMax, "received a message of more than %d bytes; see max_message_size and max_decompressed_size",
-			s.spec.messageLimit())
-		s.feed.CountLoss(metrics.DropTooBig, 1, cause)
-		return cause
 	case writeFailure != nil:
 		return writeFailure
 	case closed != nil, errors.Is(err, io.EOF):
@@ -126,6 +122,7 @@ func (s *session) closeFailure(closed *websocket.CloseError) *failure {
 		return declaredFailure(what)
 	}
 	cause := newFailure(s.spec.closePolicy(closed.Code), "%s", what).withVerdict(s.classifyClose(closed))
+	cause.closeCode = closed.Code
 	if s.rejectsCredentials(closed.Code) {
 		usual := cause.Retry // some servers also use the code for a passing error
 		cause.RejectCredentials()

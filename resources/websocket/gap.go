@@ -13,9 +13,9 @@ import (
 //
 //	subscribe ─▶ the first item, or pipeline.QuietWait without one ─▶ gap ─▶ item
 //
-// Items may also arrive while subscriptions still wait for send_rate. The sink then gets the gap twice: before the
-// first item, and QuietWait after the last subscription. A resume that the server confirms closes the gap instead
-// (evidence.go).
+// Items may also arrive while subscriptions still wait for send_rate, or to be sent again. The sink then gets the gap
+// before the first item, and again QuietWait after the last subscription. A server may refuse one subscription for ever,
+// so that repeats for each attempt. A resume that the server confirms closes the gap instead (evidence.go).
 
 // openGap records from when messages may be missing after the session has ended.
 func (s *session) openGap(cause *failure) {
@@ -23,24 +23,34 @@ func (s *session) openGap(cause *failure) {
 	if cause.State == control.StateSilent { // pongs may have gone on without data
 		from, caughtUpAt = times.Earlier(from, s.heardAt), times.Earlier(caughtUpAt, s.heardAt)
 	}
-	uptime := time.Since(s.openedAt)
-	s.resume.markDisconnected(caughtUpAt, uptime, s.gap == nil || uptime >= pipeline.QuietWait)
+	if !s.resumed && len(s.evidence.captured) == 0 { // the values are those of another connection
+		caughtUpAt = time.Time{}
+	}
+	s.resume.markDisconnected(caughtUpAt, time.Since(s.openedAt), s.hasWorked)
 	if s.gap == nil { // otherwise this connection has never worked
 		s.gap, s.gapIsCertain = &sink.Gap{From: from, Reason: cause.Error()}, false
 	}
 }
 
-// openSubscriptionGap opens a gap on a connection whose server has ended its subscriptions.
+// openSubscriptionGap opens a gap on a connection whose server has ended a subscription. If the gap is still open for
+// another one, the sink gets it again.
 func (s *session) openSubscriptionGap(cause error) {
 	if s.gap == nil {
 		s.gap = &sink.Gap{From: s.transport.watermark.FindGapStart(), Reason: cause.Error()}
+	} else if s.gapAnnounced {
+		s.gap.Reason = cause.Error()
 	}
-	s.gapIsCertain, s.evidence.awaited = true, false
+	s.gapIsCertain, s.evidence.awaited, s.gapAnnounced = true, false, false
 }
 
-// isSubscribed reports whether all subscriptions have been sent.
+// hasSentSubscriptions reports whether no subscription waits for the handshake or for send_rate.
+func (s *session) hasSentSubscriptions() bool {
+	return s.established && len(s.sendQueue) == 0 && s.writeFailure.Load() == nil
+}
+
+// isSubscribed reports whether all subscriptions have been sent, and the server has ended none since.
 func (s *session) isSubscribed() bool {
-	return s.established && len(s.sendQueue) == 0 && (s.resub == nil || s.resub.dueAt.IsZero()) && s.writeFailure.Load() == nil
+	return s.hasSentSubscriptions() && (s.resub == nil || s.resub.dueAt.IsZero())
 }
 
 // reportGapBeforeItems queues the open gap, because items are about to follow. The caller holds s.stepMu.
@@ -50,27 +60,37 @@ func (s *session) reportGapBeforeItems() {
 	case s.isSubscribed():
 		s.endGap()
 	case s.established || len(s.spec.Subscribe) == 0: // what precedes the subscriptions is not their data
-		s.feed.EndGap(*s.gap)
-		s.resume.markGap(s.feed.Position())
-		s.gapAnnounced = true
+		s.announceGap()
 	}
 }
 
-// endGapIfDue ends the open gap once the subscriptions have had time to work. It returns when to call it again, or the
-// zero time. The caller holds s.stepMu.
+// endGapIfDue queues the open gap once the subscriptions have had time to work, and ends it unless they must be sent
+// again. It returns when to call it again, or the zero time. The caller holds s.stepMu.
 func (s *session) endGapIfDue() (next time.Time) {
-	if s.gap == nil || s.evidence.awaited || !s.isSubscribed() {
+	if s.gap == nil || s.evidence.awaited || !s.hasSentSubscriptions() {
 		s.gapEndsAt = nil
 		return time.Time{}
 	}
 	if s.gapEndsAt == nil {
 		s.gapEndsAt = new(time.Now().Add(pipeline.QuietWait))
 	}
-	if time.Now().Before(*s.gapEndsAt) {
+	switch {
+	case s.gapEndsAt.IsZero(), time.Now().Before(*s.gapEndsAt):
 		return *s.gapEndsAt
+	case s.isSubscribed():
+		s.endGap()
+	default:
+		s.announceGap()
+		*s.gapEndsAt = time.Time{}
 	}
-	s.endGap()
 	return time.Time{}
+}
+
+// announceGap queues the open gap up to now, and leaves it open.
+func (s *session) announceGap() {
+	s.feed.EndGap(*s.gap)
+	s.resume.markGap(s.feed.Position())
+	s.gapAnnounced = true
 }
 
 // endGap queues the open gap. The messages that the last run has left to a resume are then lost.
@@ -79,8 +99,7 @@ func (s *session) endGap() {
 		s.feed.ShowDiscardedAsLost(rs.inGap)
 		rs.inGap = 0
 	}
-	s.feed.EndGap(*s.gap)
-	s.resume.markGap(s.feed.Position())
+	s.announceGap()
 	s.gap, s.gapEndsAt, s.gapAnnounced = nil, nil, false
 }
 
@@ -93,6 +112,7 @@ func (s *session) recordCaptured(captured map[string]any) {
 	position := s.feed.Position()
 	if s.gap != nil {
 		position++
+		s.gapIsCertain = s.gapIsCertain || !s.resumed
 	}
 	s.resume.record(captured, position, s.findCaughtUp())
 }

@@ -78,6 +78,7 @@ func TestPlaceAndTimesOfGaps(t *testing.T) {
 		first     = `1s {"n":1} 4s CLOSE` // the second connection opens at 6s
 		subscribe = `, "subscribe": ["a"]`
 		cursor    = `, "resume": {"capture": {"at": "data.at", "session": "data.session"}, "max_age": "10s"}`
+		again     = subscribe + `, "control": [{"when": "data.ended != nil", "do": "resubscribe"}], "reconnect": {"initial": "5s", "max": "5s", "jitter": "none"}`
 		counted   = `1s {"n":1,"at":10} {"n":2,"at":20} 4s CLOSE`
 	)
 	for name, c := range map[string]struct {
@@ -97,6 +98,12 @@ func TestPlaceAndTimesOfGaps(t *testing.T) {
 			subscribe + `, "control": [{"when": "data.ended != nil", "do": "resubscribe"}]`,
 			[]string{`1s {"n":1} 1s {"ended":1} 2s {"n":2}`},
 			"1 [1s,4s] 2",
+		},
+		"a second subscription that ends": {
+			again, []string{`1s {"ended":1} {"n":1} 1s {"n":2} {"ended":2} {"n":3}`}, "[0s,1s] 1 2 [0s,2s] 3 [0s,3s] [0s,8s]",
+		},
+		"a subscription that is refused each time": {
+			again, []string{`1s {"ended":1} 5100ms {"ended":1} 5100ms {"ended":1}`}, "[0s,3s] [0s,8s] [0s,13.1s] [0s,18.2s]",
 		},
 		"a dropped message":     {`, "transform": "{n: data.n + 0}"`, []string{`1s {"n":1} 1s {"n":"x"} 1s {"n":2}`}, "1 [1s,2s] 2"},
 		"a dropped replay":      {cursor + `, "transform": "{n: data.n + 0}"`, []string{counted, `1s {"n":"x","at":30}`}, "1 2 [,7s]"},
@@ -121,8 +128,12 @@ func TestPlaceAndTimesOfGaps(t *testing.T) {
 				if strings.Contains(c.fields, "capture") {
 					url = cursorURL
 				}
+				fields := gapFields + c.fields
+				if strings.Contains(c.fields, "reconnect") {
+					fields = `, "filter": "data.n != nil"` + c.fields
+				}
 				dial, _ := serveScripts(t, c.scripts...)
-				h := launch(t, setup{url: url, dial: dial, fields: gapFields + c.fields, book: s.book, claim: s.claim("n1", "", time.Time{})})
+				h := launch(t, setup{url: url, dial: dial, fields: fields, book: s.book, claim: s.claim("n1", "", time.Time{})})
 				time.Sleep(25 * time.Second)
 				if got := h.describeOutput(began); got != c.want {
 					t.Errorf("the sink got %s, want %s", got, c.want)
@@ -157,12 +168,12 @@ func TestStopHidesNoGapFromTheNextRun(t *testing.T) {
 		"an old cursor": {
 			[]string{`1s {"n":1,"at":10} {"n":2,"at":20} 2s {"n":3,"at":30}`, `{"n":9,"at":90}`},
 			2 * time.Second, 14 * time.Second,
-			"at=", "[,20s] 9",
+			"at=20", "[,20s] 9",
 		},
 		"a new session": {
 			[]string{`{"session":"a"} {"n":1,"at":1} 12s CLOSE`, `{"session":"b"}`, `{"session":"b"} {"n":9}`},
 			time.Hour, 14 * time.Second,
-			"at=", "[,20s] 9",
+			"at=1", "[,20s] 9",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

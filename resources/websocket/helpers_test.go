@@ -80,6 +80,28 @@ func serveWith(t *testing.T, start func(*httptest.Server), f http.HandlerFunc) s
 	return strings.Replace(server.URL, "http", "ws", 1) + "/feed?token=hush"
 }
 
+// serveHandlerInMemory is serveInMemory for a server that may refuse the upgrade.
+func serveHandlerInMemory(t *testing.T, handle http.HandlerFunc) dialFunc {
+	t.Helper()
+	var running sync.WaitGroup
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		running.Add(1)
+		defer running.Done()
+		handle(w, r)
+	})}
+	listener := memoryListener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	running.Go(func() { _ = server.Serve(listener) })
+	t.Cleanup(func() {
+		_ = server.Shutdown(context.Background()) // waits for all requests except upgraded ones
+		running.Wait()
+	})
+	return func(context.Context, egress.Network, string, string) (net.Conn, error) {
+		client, accepted := newMemoryConns(t)
+		listener.conns <- accepted
+		return client, nil
+	}
+}
+
 // readUntilClosed answers control frames and returns the error that ended the connection.
 func readUntilClosed(conn *websocket.Conn) error {
 	for {

@@ -48,7 +48,7 @@ func (s *session) readFrames() (frames, error) {
 			return frames{}, err
 		}
 		s.greeted, s.transport.inMessage = true, true
-		data, err := s.readAll(reader)
+		data, err := s.readAll(reader, kind == websocket.TextMessage)
 		if s.transport.inMessage = err != nil && !errors.Is(err, errSkipped); !errors.Is(err, errSkipped) {
 			return frames{data, kind == websocket.TextMessage, before}, err
 		}
@@ -61,11 +61,12 @@ func (s *session) readMessage() (received, error) {
 	if err != nil {
 		return received{}, err
 	}
-	return s.decodeMessage(f)
+	return s.decodeMessage(f), nil
 }
 
 // decodeMessage decompresses, parses and counts a message.
-func (s *session) decodeMessage(f frames) (m received, err error) {
+func (s *session) decodeMessage(f frames) (m received) {
+	var err error
 	if m.data, m.text, err = s.spec.inflate(f.data, f.text); err != nil {
 		s.logExprError(err)
 	}
@@ -75,17 +76,10 @@ func (s *session) decodeMessage(f frames) (m received, err error) {
 	}
 	if m.isPong = s.isPong(m.values); m.isPong {
 		s.heardAt = f.before // pongs do not reset idle_timeout
-		return m, nil
+		return m
 	}
 	s.feed.CountMessage()
-	if m.text && s.spec.ValidateUTF8 && !utf8.Valid(m.data) {
-		m.endTurn()
-		cause := newFailure(pipeline.RetryMax, "received a text message that is not valid UTF-8; set validate_utf8 to false to accept it")
-		s.feed.CountLoss(metrics.DropInvalidUTF8, 1, cause)
-		s.sendClose(websocket.CloseInvalidFramePayloadData)
-		return received{}, cause
-	}
-	return m, nil
+	return m
 }
 
 // isPong reports whether a message matches ping.pong. An expression error counts as false and is not logged, because
@@ -99,9 +93,9 @@ func (s *session) isPong(values exprEnv) bool {
 	return err == nil && is
 }
 
-// readAll reads one message and enforces its size limit. The library's own limit counts only bytes on the wire, and a
-// few hundred kilobytes of compressed zeros expand to hundreds of megabytes.
-func (s *session) readAll(r io.Reader) ([]byte, error) {
+// readAll reads one message, or skips it and returns errSkipped. The size limit counts decompressed bytes, because a few
+// hundred kilobytes of compressed zeros expand to hundreds of megabytes.
+func (s *session) readAll(r io.Reader, isText bool) ([]byte, error) {
 	limit := int(s.spec.messageLimit())
 	data := make([]byte, 0, s.sizeHint+1) // one spare byte to detect EOF without growing
 	for {
@@ -112,11 +106,11 @@ func (s *session) readAll(r io.Reader) ([]byte, error) {
 		data = data[:len(data)+n]
 		s.heardAt = s.transport.watermark.ReadAt
 		switch {
-		case len(data) > limit && s.spec.Resume != nil:
-			return nil, s.skipMessage(r)
 		case len(data) > limit:
-			s.sendClose(websocket.CloseMessageTooBig)
-			return nil, websocket.ErrReadLimit
+			return nil, s.skipOversized(r)
+		case errors.Is(err, io.EOF) && isText && s.spec.ValidateUTF8 && !utf8.Valid(data):
+			s.reportSkipped(metrics.DropInvalidUTF8, errInvalidUTF8)
+			return nil, errSkipped
 		case errors.Is(err, io.EOF):
 			s.sizeHint = min(max(len(data), 63), 4<<10)
 			if cap(data) > 4*s.sizeHint && cap(data) > 2*len(data) { // a buffer would keep the spare capacity alive
@@ -129,20 +123,35 @@ func (s *session) readAll(r io.Reader) ([]byte, error) {
 	}
 }
 
-var errSkipped = errors.New("a message was skipped")
+var (
+	errSkipped     = errors.New("a message was skipped")
+	errInvalidUTF8 = errors.New("a text message that is not valid UTF-8 was skipped; set validate_utf8 to false to accept it")
+)
 
-// skipMessage discards an oversized message and reports a gap. Disconnecting instead would make a resuming server
-// resend it forever.
-func (s *session) skipMessage(r io.Reader) error {
-	since := s.transport.watermark.FindGapStart()
-	if _, err := io.Copy(io.Discard, r); err != nil {
-		return err
+// skipOversized reports a message as lost, and then discards its rest, which may never end.
+func (s *session) skipOversized(r io.Reader) error {
+	s.reportSkipped(metrics.DropTooBig,
+		fmt.Errorf("a message of more than %d bytes was skipped; see max_message_size and max_decompressed_size", s.spec.messageLimit()))
+	chunk := chunkPool.Get().(*[readAhead]byte)
+	defer chunkPool.Put(chunk)
+	for {
+		_, err := r.Read(chunk[:])
+		s.heardAt = s.transport.watermark.ReadAt
+		if errors.Is(err, io.EOF) {
+			return errSkipped
+		} else if err != nil {
+			return err
+		}
 	}
+}
+
+// reportSkipped queues a gap in place of a message, which gets no reply. The connection stays open: closing it would
+// lose the messages that follow, and a server that resumes would send the same one again.
+func (s *session) reportSkipped(reason string, cause error) {
 	s.stepMu.Lock()
 	defer s.stepMu.Unlock()
-	s.feed.Drop(metrics.DropTooBig,
-		fmt.Errorf("a message of more than %d bytes was skipped; see max_message_size and max_decompressed_size", s.spec.messageLimit()), since)
-	return errSkipped
+	s.reportGapBeforeItems()
+	s.feed.Drop(reason, cause, s.transport.watermark.FindGapStart())
 }
 
 // handlePing replies to a ping from the server. It may have to wait for a message that is being written.

@@ -74,21 +74,65 @@ func TestMessagesBecomeEvents(t *testing.T) {
 	receive(t, done, "the server did not finish")
 }
 
-// An oversized message closes the connection with 1009, and the retry delay is long.
-func TestTooBig(t *testing.T) {
-	closed := make(chan error, 1)
-	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
-		_ = conn.WriteMessage(websocket.TextMessage, make([]byte, 2000))
-		closed <- readUntilClosed(conn)
+// A message that can't be accepted is replaced by a gap, gets no acknowledgement, and costs no other message.
+func TestSkippedMessageCostsNoOthers(t *testing.T) {
+	large := `{"n":2,"fill":"` + strings.Repeat("x", 50_000) + `"}` // many frames, unless it is compressed
+	for name, c := range map[string]struct{ fields, message, reason, metric string }{
+		"in fragments":  {`, "max_message_size": "1KiB"`, large, "more than 1024 bytes", metrics.DropTooBig},
+		"compressed":    {`, "compression": true, "max_decompressed_size": "2KiB"`, large, "more than 2048 bytes", metrics.DropTooBig},
+		"invalid UTF-8": {"", "{\"n\":2,\"t\":\"caf\xe9\"}", "not valid UTF-8", metrics.DropInvalidUTF8},
+	} {
+		t.Run(name, func(t *testing.T) {
+			acks := make(chan string, 10)
+			url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+				writeTexts(conn, `{"n":1}`)
+				if w, err := conn.NextWriter(websocket.TextMessage); err == nil {
+					for part := range slices.Chunk([]byte(c.message), 1000) {
+						_, _ = w.Write(part)
+					}
+					_ = w.Close()
+				}
+				writeTexts(conn, `{"n":3}`)
+				for ack := readJSON(t, conn); ack != nil; ack = readJSON(t, conn) {
+					acks <- fmt.Sprint(ack["ack"])
+				}
+			})
+			h := start(t, url, c.fields+`, "reply": {"when": "true", "send": {"ack": "${data.n}"}, "after": "sink"}`)
+			for _, want := range []string{"map[n:1]", c.reason, "map[n:3]"} {
+				if e := h.nextEvent(); !strings.Contains(fmt.Sprint(e["data"]), want) {
+					t.Fatalf("received %.200v; want %s", e, want)
+				}
+			}
+			if first, second := receive(t, acks, "no ack"), receive(t, acks, "no second ack"); first != "1" || second != "3" {
+				t.Errorf("acknowledged %s and %s, want 1 and 3", first, second)
+			}
+			if n := h.count.of(h.count.dropped, c.metric); n != 1 {
+				t.Errorf("%d messages counted as %s, want 1", n, c.metric)
+			}
+		})
+	}
+}
+
+// The loss shows before an oversized message has ended, and the server isn't idle while it sends the rest.
+func TestSlowOversizedMessage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		h := startInMemory(t, serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) {
+			w, err := conn.NextWriter(websocket.TextMessage)
+			for i := 0; i < 10 && err == nil; i++ {
+				_, err = w.Write(make([]byte, 20_000))
+				time.Sleep(time.Second)
+			}
+			if err == nil && w.Close() == nil {
+				writeTexts(conn, `{"n":1}`)
+				_ = readUntilClosed(conn)
+			}
+		}), `, "max_message_size": "1KiB", "idle_timeout": "3s"`, nil)
+		time.Sleep(11 * time.Second)
+		if got, want := h.describeOutput(began), "[0s,0s] 1"; got != want {
+			t.Errorf("the sink got %s, want %s", got, want)
+		}
 	})
-	h := start(t, url, `, "max_message_size": "1KiB"`)
-	h.awaitError(control.StateBackingOff, "more than 1024 bytes")
-	if err := receive(t, closed, "not closed"); !websocket.IsCloseError(err, websocket.CloseMessageTooBig) {
-		t.Errorf("closed with %v, want 1009", err)
-	}
-	if n := h.count.of(h.count.dropped, metrics.DropTooBig); n != 1 {
-		t.Errorf("%d counted as too big", n)
-	}
 }
 
 // With resume, the server would resend an oversized message forever, so it is skipped and reported as a gap.
@@ -170,10 +214,9 @@ func TestLargeMessageWaitsUnparsed(t *testing.T) {
 	}
 }
 
-// A message that expands from about 200 KiB to 200 MiB is stopped at max_decompressed_size, without allocating its full
+// A message that expands from about 200 KiB to 200 MiB is skipped at max_decompressed_size, without allocating its full
 // size.
 func TestCompressedBomb(t *testing.T) {
-	closed := make(chan error, 1)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		conn.EnableWriteCompression(true)
 		_ = conn.SetCompressionLevel(flate.BestCompression)
@@ -185,18 +228,20 @@ func TestCompressedBomb(t *testing.T) {
 			}
 		}
 		_ = w.Close()
-		closed <- readUntilClosed(conn)
+		writeTexts(conn, "next")
+		_ = readUntilClosed(conn)
 	})
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	h := start(t, url, `, "compression": true, "max_decompressed_size": "2MiB"`)
-	h.awaitError(control.StateBackingOff, "max_decompressed_size")
+	for _, want := range []string{"max_decompressed_size", "next"} {
+		if e := h.nextEvent(); !strings.Contains(fmt.Sprint(e["data"]), want) {
+			t.Fatalf("received %v; want %s", e, want)
+		}
+	}
 	runtime.ReadMemStats(&after)
 	if grown := (after.TotalAlloc - before.TotalAlloc) >> 20; grown > 50 {
 		t.Errorf("%d MiB allocated for a limit of 2 MiB", grown)
-	}
-	if err := receive(t, closed, "not closed"); err == nil {
-		t.Error("the connection stayed open")
 	}
 }
 
@@ -212,19 +257,13 @@ func TestCompression(t *testing.T) {
 	}
 }
 
-// Invalid UTF-8 text closes the connection with 1007, or is delivered as bytes if the spec allows it.
+// Invalid UTF-8 text is delivered as bytes if the spec allows it.
 func TestInvalidUTF8(t *testing.T) {
-	closed := make(chan error, 10)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		_ = conn.WriteMessage(websocket.TextMessage, []byte("a\xffb"))
-		closed <- readUntilClosed(conn)
+		_ = readUntilClosed(conn)
 	})
-	h := start(t, url, "")
-	h.awaitError(control.StateBackingOff, "UTF-8")
-	if err := receive(t, closed, "not closed"); !websocket.IsCloseError(err, websocket.CloseInvalidFramePayloadData) {
-		t.Errorf("closed with %v, want 1007", err)
-	}
-	h = start(t, url, `, "validate_utf8": false`)
+	h := start(t, url, `, "validate_utf8": false`)
 	if got := h.nextEvent()["data_base64"]; got != "Yf9i" {
 		t.Errorf("got data_base64 %v", got)
 	}

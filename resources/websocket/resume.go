@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -15,9 +14,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/resources/internal/expr"
-	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
-	"github.com/drm-cluster/drm/resources/internal/placeholder"
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
@@ -32,15 +29,17 @@ const (
 // *resumeState, on which the methods used by socket and session may be called.
 type resumeState struct {
 	spec          *resumeSpec
-	fingerprint   string // see resumeSpec.fingerprint
+	origin        string // see resumeSpec.hashOrigin
+	request       string // see resumeSpec.hashRequest
 	account       control.Stamp
 	inHandshake   bool // url, headers or subprotocols use captured values
 	runState      *state.Page
 	ctx           context.Context // for writes to the store
 	cancel        context.CancelFunc
 	log           func(string, error)
-	loaded        bool   // this and the next three fields are used only by the run's goroutine
+	loaded        bool   // this and the next four fields are used only by the run's goroutine
 	failures      int    // consecutive failures at resume.url
+	refusals      int    // consecutive attempts that the server has refused; see resume_refusal.go
 	usePrimaryURL bool   // the next attempt skips resume.url
 	trustedOrigin string // origin of the primary URL, the only one that gets credentials
 
@@ -49,6 +48,7 @@ type resumeState struct {
 
 	mu           sync.Mutex
 	latest       snapshot
+	isAside      bool                           // this attempt is made without the values of latest
 	aliveAt      time.Time                      // from when the values age; see markDisconnected
 	traits       map[string]trait               // of the captured values, by name; see evidence.go
 	settled      uint64                         // see pipeline.Feed.Settled
@@ -76,7 +76,10 @@ func newResumeState(s *resumeSpec, book *state.Book, c cluster.Claim, log func(s
 	if s == nil {
 		return nil
 	}
-	m := &resumeState{spec: s, fingerprint: s.fingerprint(c.Spec), account: control.NewStamp(c), runState: book.Page(c), log: log, traits: map[string]trait{}}
+	m := &resumeState{
+		spec: s, origin: s.hashOrigin(c.Spec), request: s.hashRequest(c.Spec), account: control.NewStamp(c), runState: book.Page(c), log: log,
+		traits: map[string]trait{},
+	}
 	m.ctx, m.cancel = context.WithCancel(c.Held)
 	return m
 }
@@ -101,12 +104,12 @@ func (sock *socket) loadSession() error {
 		if sock.acks == nil { // otherwise the server sends them again in any case
 			rs.inGap = found.Discarded
 		}
-		switch disowned, err := rs.account.Disowns(sock.ctx, sock.kind.Book, sock.key, found.Account); {
+		switch disowned, err := sock.isOtherAccount(found); {
 		case err != nil:
 			return err
 		case disowned:
 			sock.gap = &sink.Gap{Reason: pipeline.OtherAccount}
-		case found.Origin == rs.fingerprint:
+		case found.Origin == rs.origin, found.Request == rs.request:
 			rs.restore(found)
 		}
 	}
@@ -114,26 +117,35 @@ func (sock *socket) loadSession() error {
 	return nil
 }
 
-// restore continues the session of a stored record.
-func (rs *resumeState) restore(found resumeRecord) {
-	v, err := expr.ParseJSON(found.Values)
-	if values, ok := v.(map[string]any); ok && err == nil {
-		rs.latest = snapshot{values: values, at: found.At, caughtUpAt: cmp.Or(found.CaughtUp, found.At), trustedOrigin: found.Site}
-		rs.toStore, rs.trustedOrigin = rs.latest, found.Site
-		maps.Copy(rs.traits, found.Traits)
+// isOtherAccount reports whether the resource was removed, and put again with another URL or other credentials, since
+// it stored a record. The credentials in a subprotocol or a message count too, which a control.Stamp doesn't know.
+func (sock *socket) isOtherAccount(found resumeRecord) (bool, error) {
+	rs := sock.resume
+	if found.Origin == rs.origin || found.Request != rs.request {
+		return rs.account.Disowns(sock.ctx, sock.kind.Book, sock.key, found.Account)
 	}
+	origin, err := control.ReadOrigin(sock.ctx, sock.kind.Book.Store(), sock.key)
+	return origin.IsRecreated(found.Account, rs.account), err
 }
 
-// expire discards the values if they are older than resume.max_age. It is called before each connection, because values
-// do not age while a connection is up.
-func (rs *resumeState) expire() {
-	if rs == nil {
+// restore continues the session of a stored record. It stores the record again if that lacks the hashes and the stamp
+// of this spec, so that a quiet feed keeps its session after the next edit too, and on a node of 0.7.
+func (rs *resumeState) restore(found resumeRecord) {
+	v, err := expr.ParseJSON(found.Values)
+	values, ok := v.(map[string]any)
+	if !ok || err != nil {
 		return
 	}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	if rs.latest.values != nil && time.Since(times.Later(rs.latest.at, rs.aliveAt)) > time.Duration(rs.spec.MaxAge) {
-		rs.resetLocked()
+	rs.latest = snapshot{
+		values: values, at: found.At, caughtUpAt: cmp.Or(found.CaughtUp, found.At), trustedOrigin: found.Site, discarded: found.Discarded,
+	}
+	rs.toStore, rs.trustedOrigin = rs.latest, found.Site
+	maps.Copy(rs.traits, found.Traits)
+	if found.Origin != rs.origin || found.Request != rs.request || found.Account != rs.account {
+		rs.latest.version++
+		rs.scheduleWrite(rs.latest)
 	}
 }
 
@@ -184,6 +196,14 @@ func (rs *resumeState) values() map[string]any {
 	}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
+	return rs.valuesLocked()
+}
+
+// valuesLocked is values for a caller that holds rs.mu.
+func (rs *resumeState) valuesLocked() map[string]any {
+	if rs.isAside {
+		return nil
+	}
 	return rs.latest.values
 }
 
@@ -223,54 +243,6 @@ func (rs *resumeState) setPrimaryURL(url string) {
 	}
 }
 
-// recordDial decides from the result of an attempt (cause is nil on success) whether the next one falls back from
-// resume.url to the primary URL. That abandons a cursor in resume.url, so one temporary failure is never enough.
-func (rs *resumeState) recordDial(to dialTarget, cause *failure) {
-	if rs == nil {
-		return
-	}
-	if cause == nil || to.primary {
-		if cause != nil && cause.IsTemporary() && rs.failures >= minAttempts {
-			rs.usePrimaryURL = false // the outage is not limited to resume.url
-		}
-		rs.failures = 0
-		return
-	}
-	rs.failures++
-	switch {
-	case cause.IsTemporary() || !rs.spec.InvalidWhen.Empty():
-		rs.usePrimaryURL = rs.failures >= minAttempts && to.foreign && !placeholder.HasFixedHost(rs.spec.URL) // a host that the server named may be gone
-		return
-	case cause.Status == http.StatusUnauthorized || cause.Status == http.StatusForbidden:
-		rs.usePrimaryURL = to.foreign || rs.failures >= minAttempts // a new token may help
-	default:
-		rs.usePrimaryURL = true
-	}
-	if cause.Retry == pipeline.RetryAuth {
-		cause.Retry = pipeline.RetryBackoff // only the primary URL shows whether the credentials are wrong
-	}
-}
-
-// refusalEnv holds the variables available to resume.invalid_when.
-type refusalEnv struct {
-	Status  int               `expr:"status"`
-	Headers map[string]string `expr:"headers"` // names in lower case
-	Data    any               `expr:"data"`
-}
-
-// isInvalidatedBy reports whether resume.invalid_when is true for a refused handshake.
-func (rs *resumeState) isInvalidatedBy(resp *http.Response, body []byte) bool {
-	if len(rs.values()) == 0 || rs.spec.InvalidWhen.Empty() {
-		return false
-	}
-	refusal := refusalEnv{Status: resp.StatusCode, Headers: httpx.FlattenHeader(resp.Header), Data: expr.ParseData(body)}
-	invalid, err := rs.spec.InvalidWhen.Eval(refusal)
-	if err != nil {
-		rs.log("resume.invalid_when fails and counts as false", err)
-	}
-	return invalid
-}
-
 // evaluate returns the values that resume.capture finds in a message.
 func (rs *resumeState) evaluate(values exprEnv) map[string]any {
 	if rs == nil {
@@ -291,6 +263,9 @@ func (rs *resumeState) evaluate(values exprEnv) map[string]any {
 func (rs *resumeState) record(captured map[string]any, position uint64, caughtUpAt time.Time) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
+	if rs.isAside {
+		rs.resetLocked()
+	}
 	merged := make(map[string]any, len(rs.spec.Capture))
 	maps.Copy(merged, rs.latest.values)
 	maps.Copy(merged, captured)
@@ -330,13 +305,14 @@ func (rs *resumeState) reset() {
 
 // resetLocked is reset for a caller that holds rs.mu.
 func (rs *resumeState) resetLocked() {
-	rs.pending = pipeline.Checkpoints[snapshot]{}
+	rs.pending, rs.isAside = pipeline.Checkpoints[snapshot]{}, false
 	rs.latest = snapshot{version: rs.latest.version + 1, at: time.Now()}
 	rs.scheduleWrite(rs.latest)
 }
 
 // markDisconnected records the end of a connection. One that is not known to have worked may have been a refusal, so the
-// values are as old as they were before it. caughtUpAt is as in record.
+// values are as old as they were before it. One that has worked without them ends their session. caughtUpAt is as in
+// record.
 func (rs *resumeState) markDisconnected(caughtUpAt time.Time, uptime time.Duration, hasWorked bool) {
 	if rs == nil {
 		return
@@ -346,6 +322,8 @@ func (rs *resumeState) markDisconnected(caughtUpAt time.Time, uptime time.Durati
 	aliveAt := time.Now()
 	if !hasWorked {
 		aliveAt = times.Earlier(aliveAt, times.Later(rs.latest.at, rs.aliveAt).Add(uptime))
+	} else if rs.isAside {
+		rs.resetLocked()
 	}
 	rs.aliveAt, rs.latest.caughtUpAt = aliveAt, times.Later(rs.latest.caughtUpAt, caughtUpAt)
 }

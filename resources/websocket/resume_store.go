@@ -21,7 +21,8 @@ import (
 type resumeRecord struct {
 	At       time.Time        `json:"at"`
 	CaughtUp time.Time        `json:"caught_up,omitzero"` // earlier releases have only At
-	Origin   string           `json:"origin"`             // the spec's fingerprint
+	Origin   string           `json:"origin"`             // see resumeSpec.hashOrigin
+	Request  string           `json:"request"`            // see resumeSpec.hashRequest; 0.7 stores none
 	Site     string           `json:"site"`               // origin of the URL at which the session began
 	Values   json.RawMessage  `json:"values"`
 	Traits   map[string]trait `json:"traits,omitempty"`
@@ -32,12 +33,24 @@ type resumeRecord struct {
 	Account control.Stamp `json:"account,omitzero"`
 }
 
-// originFields are the spec fields on which a session depends. A change to any of them invalidates the captured values.
+// hashRequest returns a hash of what selects the messages, and of resume.capture. A session outlasts every edit that
+// keeps it, such as one of the credentials.
+func (r *resumeSpec) hashRequest(spec []byte) string {
+	sum := sha256.New()
+	fmt.Fprintln(sum, r.Capture, control.HashRequest(spec, "url", "url_from.url", "url_from.method", "url_from.body", "url_from.extract", "handshake", "subscribe"))
+	if len(r.Send) > 0 { // only a new session sends subscribe, in which "token" may as well name a currency
+		var fields struct{ Subscribe json.RawMessage }
+		_ = json.Unmarshal(spec, &fields)
+		sum.Write(control.Canonical(fields.Subscribe))
+	}
+	return hex.EncodeToString(sum.Sum(nil)[:8])
+}
+
+// originFields select the messages or carry credentials. Nodes of 0.7 compare their hash, so the list must not change.
 var originFields = []string{"url", "url_from", "subprotocols", "headers", "auth", "secrets", "handshake", "subscribe"}
 
-// fingerprint returns a hash of the originFields and of resume.capture. Stored values with a different fingerprint are
-// ignored.
-func (r *resumeSpec) fingerprint(spec []byte) string {
+// hashOrigin returns a hash of the originFields and of resume.capture.
+func (r *resumeSpec) hashOrigin(spec []byte) string {
 	fields := map[string]json.RawMessage{}
 	_ = json.Unmarshal(spec, &fields)
 	sum := sha256.New()
@@ -106,8 +119,8 @@ func (rs *resumeState) store(c snapshot) error {
 	traits := maps.Clone(rs.traits)
 	rs.mu.Unlock()
 	raw, err := scan.EncodeJSON(resumeRecord{
-		At: c.at.UTC(), CaughtUp: c.caughtUpAt.UTC(), Origin: rs.fingerprint, Site: c.trustedOrigin, Values: values, Traits: traits,
-		Discarded: c.discarded, Account: rs.account,
+		At: c.at.UTC(), CaughtUp: c.caughtUpAt.UTC(), Origin: rs.origin, Request: rs.request, Site: c.trustedOrigin, Values: values,
+		Traits: traits, Discarded: c.discarded, Account: rs.account,
 	})
 	if err != nil {
 		return err

@@ -76,7 +76,7 @@ func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (sock *socket, 
 	}
 	sock.gap = sock.feed.FindGapBefore(c)
 	if sock.resume != nil {
-		sock.resume.aliveAt = c.LastRun // an estimate is enough to try a resume; see evidence.outdated
+		sock.resume.aliveAt = c.LastRun // an estimate is enough, because it proves no resume
 	}
 	r.register(sock)
 	return sock, nil
@@ -116,25 +116,27 @@ func (sock *socket) LogValue() slog.Value {
 	return slog.StringValue(httpx.RedactURL(sock.baseURL()))
 }
 
-// runConnection makes one connection attempt, and reads the connection until it ends. Connecting needs a much larger
-// stack than reading, so it happens on a temporary goroutine.
+// runConnection makes a connection attempt and its fallbacks, and reads the connection until it ends. Connecting needs a
+// much larger stack than reading, so it happens on a temporary goroutine.
 func (sock *socket) runConnection() *pipeline.Failure {
 	var s *session
 	var cause *failure
-	footprint.Apart(func() {
-		if s, cause = sock.openSession(); cause != nil {
-			sock.closeOldConn(cause)
-		} else if err := cmp.Or(s.runDueTasks(), sock.finishReplacement(s)); err != nil {
+	for cause == nil || sock.fallBack(s, cause) {
+		footprint.Apart(func() {
+			if s, cause = sock.openSession(); cause != nil {
+				sock.closeOldConn(cause)
+			} else if err := cmp.Or(s.runDueTasks(), sock.finishReplacement(s)); err != nil {
+				cause = s.finish(err)
+			}
+		})
+		if cause == nil {
+			err := s.readMessages()
+			limit.FindProcessor(sock.ctx).Continue(sock.ctx)
 			cause = s.finish(err)
 		}
-	})
-	if cause == nil {
-		err := s.readMessages()
-		limit.FindProcessor(sock.ctx).Continue(sock.ctx)
-		cause = s.finish(err)
-	}
-	if fence.Cause(sock.ctx) != nil {
-		return &cause.Failure
+		if fence.Cause(sock.ctx) != nil {
+			return &cause.Failure
+		}
 	}
 	if cause.Retry == pipeline.RetryNever {
 		cause.token = tokenRejected // so that a restart does not present the tokens again
@@ -143,12 +145,12 @@ func (sock *socket) runConnection() *pipeline.Failure {
 	return &cause.Failure
 }
 
-// openSession loads the resume state, waits for its turn, and returns an established session.
+// openSession loads the resume state, waits for its turn, and returns an established session. With a failure, it
+// returns the closed session if a connection was opened.
 func (sock *socket) openSession() (*session, *failure) {
 	if err := sock.loadSession(); err != nil {
 		return nil, newFailure(pipeline.RetryBackoff, "connect: %w", err)
 	}
-	sock.resume.expire()
 	attempt := sock.describeAttempt()
 	release, refused := sock.connector.Admit(sock.ctx, attempt)
 	if refused != nil {
@@ -168,7 +170,7 @@ func (sock *socket) openSession() (*session, *failure) {
 	if err := s.establish(); err != nil {
 		cause := s.classifyError(err)
 		s.close()
-		return nil, cause
+		return s, cause
 	}
 	sock.live.Store(s) // first, so that a client that sees "connected" can send
 	sock.feed.WatchSocket(transport.Conn)

@@ -27,6 +27,7 @@ type session struct {
 	resumed         bool      // the server was asked to resume a session
 	mustSubscribe   bool      // a resubscribe rule has matched during the handshake
 	greeted         bool      // a message has arrived
+	hasWorked       bool      // it has ended after it captured a value or lasted pipeline.QuietWait
 	exprErrorLogged bool      // an expression error was logged on this connection
 	sizeHint        int       // clamped size of the last message, to size the next buffer
 
@@ -37,8 +38,8 @@ type session struct {
 	evidence       evidence
 	taskTimer      *time.Timer       // calls runTasks; nil until a task has to wait
 	finished       bool              // no task may run any more
-	gapAnnounced   bool              // items have come before all subscriptions were sent, so the sink has a part of the open gap
-	gapEndsAt      *time.Time        // when the open gap ends without a message; nil until all subscriptions are sent
+	gapAnnounced   bool              // the sink has a part of the open gap, from after the last subscription that ended
+	gapEndsAt      *time.Time        // when the open gap ends without a message; nil until all subscriptions are sent, zero once past
 	resub          *resubscribeState // nil until the first resubscription
 	sendQueue      []string          // messages waiting for send_rate
 	sendQueueBytes int               // total size of sendQueue
@@ -57,9 +58,6 @@ func (sock *socket) newSession(conn *websocket.Conn, transport *wireConn) *sessi
 	now := time.Now()
 	s := &session{socket: sock, conn: conn, transport: transport, openedAt: now, heardAt: now, waitingSince: now}
 	transport.getDeadline, transport.feed = s.readDeadline, sock.feed
-	if sock.spec.Resume == nil { // with resume, oversized messages are skipped instead
-		conn.SetReadLimit(int64(sock.spec.MaxMessageSize))
-	}
 	conn.EnableWriteCompression(false) // outgoing messages are small, and a compressor costs 1 MiB
 	conn.SetPingHandler(s.handlePing)
 	return s
@@ -112,6 +110,7 @@ func (s *session) finish(err error) *failure {
 	} else {
 		s.close()
 	}
+	s.hasWorked = len(s.evidence.captured) > 0 || time.Since(s.openedAt) >= pipeline.QuietWait
 	if cause.keepOpen {
 		s.oldSession = s
 		return cause
@@ -136,10 +135,8 @@ func (s *session) readMessages() error {
 
 // handleFrames is one round of readMessages.
 func (s *session) handleFrames(f frames) error {
-	m, err := s.decodeMessage(f)
-	if err == nil {
-		err = s.step(func() error { return s.handleMessage(&m) })
-	}
+	m := s.decodeMessage(f)
+	err := s.step(func() error { return s.handleMessage(&m) })
 	if !m.isPong {
 		s.waitingSince = time.Now()
 	}

@@ -74,7 +74,7 @@ type spec struct {
 	IdleTimeout cluster.Duration `json:"idle_timeout" min:"0s" max:"168h"`
 	MaxLifetime cluster.Duration `json:"max_lifetime" min:"0s" max:"8760h"`
 
-	MaxMessageSize      specs.Size `json:"max_message_size" min:"1B" max:"1GiB"` // on the wire
+	MaxMessageSize      specs.Size `json:"max_message_size" min:"1B" max:"1GiB"` // without compression
 	MaxDecompressedSize specs.Size `json:"max_decompressed_size" min:"1B" max:"1GiB"`
 	Compression         bool       `json:"compression"`
 	// for payloads that the service compresses itself

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/http/cookiejar"
 	"net/url"
+	"time"
 
 	"golang.org/x/net/publicsuffix"
 
@@ -43,8 +44,9 @@ func (sock *socket) resolveTarget() (dialTarget, *failure) {
 	f.Values.Token = token
 	to, err := sock.resume.resumeTarget(sock.spec, f)
 	if err != nil {
-		sock.resume.usePrimaryURL = true
-		return dialTarget{}, newFailure(pipeline.RetryBackoff, "connect: resume.url: %w", err)
+		cause := newFailure(pipeline.RetryBackoff, "connect: resume.url: %w", err)
+		cause.hasFallback, cause.MinDelay = true, time.Duration(sock.spec.Reconnect.Initial) // the error shows meanwhile
+		return dialTarget{}, cause
 	}
 	if to.url != "" {
 		return to, nil

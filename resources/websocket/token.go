@@ -125,7 +125,6 @@ func (sock *socket) logIn(ctx context.Context) error {
 		return nil
 	}
 	cause := dialFailure(err)
-	sock.resume.recordDial(dialTarget{primary: true}, cause)
 	sock.connector.CountAttempt(httpx.HostOf(sock.baseURL()), &cause.Failure)
 	return &cause.Failure
 }

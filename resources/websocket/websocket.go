@@ -1,7 +1,7 @@
 // Package websocket implements the kind that keeps a WebSocket connection open, and sends its messages to a sink. It
 // promises nothing: programs run it with [github.com/drm-cluster/drm/kinds.Add].
 //
-//	turn ──▶ dial ──▶ handshake ──▶ subscribe ──▶ read … ──▶ closed, silent, too big … ──▶ wait (jitter) ──▶ turn
+//	turn ──▶ dial ──▶ handshake ──▶ subscribe ──▶ read … ──▶ closed, lost or silent … ───▶ wait (jitter) ──▶ turn
 //	          │ refused              or resume     │ message                                   ▲
 //	          └────────────────────────────────────┼───────────────────────────────────────────┘
 //	                                               ▼
@@ -29,8 +29,8 @@
 //   - While outgoing messages wait for send_rate, the connection is still read and pings are answered. Only a full
 //     buffer with on_full "block" stops reading.
 //   - Memory is bounded by max_message_size or max_decompressed_size for one message, and by buffer for queued
-//     messages. An idle resource costs one goroutine, a small read buffer and a timer. Write buffers and read-ahead
-//     buffers are pooled.
+//     messages. A larger message is skipped with a gap. An idle resource costs one goroutine, a small read buffer and a
+//     timer. Write buffers and read-ahead buffers are pooled.
 //   - Delivery is at most once from the server to the buffer, and at least once from the buffer to the sink. Messages
 //     still undelivered when Run returns are dropped and counted, and the next run's gap stands for them.
 //   - With resume, another node continues the session. The necessary values are stored under the epoch, as of the last

@@ -44,7 +44,7 @@ var websocketMutants = []mutant{
 	},
 	{
 		rule: "A temporary failure keeps the cursor.", broken: "every failure falls back to the usual url",
-		edits: []edit{{"resources/websocket/resume.go", "case cause.IsTemporary() || ", "case "}},
+		edits: []edit{{"resources/websocket/resume_refusal.go", "case cause.IsTemporary() || ", "case "}},
 		in:    "resources/websocket", test: "TestCursorAfterRefusals", output: `connected with cursor ""`,
 	},
 	{

@@ -34,12 +34,14 @@ type finder struct {
 	text  string
 	bare  string // text with its placeholders blanked, so that ${secret:key} is not taken for a name and a value
 	spans []span
+
+	onlyNamed bool // see Named
 }
 
 // findSecrets returns the parts of a string to mask. of is the secrecy of the string's name, and isParameter means that
 // the string is the value of a query parameter.
-func findSecrets(text string, of secrecy, isParameter bool) []span {
-	f := finder{text: text, bare: blankPlaceholders(text)}
+func findSecrets(text string, of secrecy, isParameter, onlyNamed bool) []span {
+	f := finder{text: text, bare: blankPlaceholders(text), onlyNamed: onlyNamed}
 	if f.judgeValue(0, len(text), of, isParameter); len(f.spans) > 0 {
 		return f.spans
 	}
@@ -54,7 +56,9 @@ func findSecrets(text string, of secrecy, isParameter bool) []span {
 		value := skipUnmatched(at[2:])
 		f.judgeValue(value[0], value[1], secret, false)
 	}
-	f.findKeys(f.findInURLs())
+	if rest := f.findInURLs(); !onlyNamed {
+		f.findKeys(rest)
+	}
 	return f.spans
 }
 
@@ -106,7 +110,7 @@ var expression = compileLazily(`^(data|cookies|true|false|null|nil)$|(^|[\s(!])(
 // strictly than other values, because many services take their key as one.
 func (f *finder) judgeValue(start, end int, of secrecy, isParameter bool) {
 	value := f.bare[start:end]
-	if strings.TrimSpace(value) == "" || of == harmless && !isParameter || expression().MatchString(value) {
+	if strings.TrimSpace(value) == "" || of == harmless && !isParameter || f.onlyNamed && of < likely || expression().MatchString(value) {
 		return
 	}
 	isLiteral := value == f.text[start:end]

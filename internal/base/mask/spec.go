@@ -27,6 +27,13 @@ func Spec(spec []byte) (masked json.RawMessage, fields []string, err error) {
 	return m.maskJSON(spec, &place{}), m.fields, nil
 }
 
+// Named returns valid JSON with only those values masked that their names or places declare to be secrets, as in
+// ?token=abc. A value that merely looks like a key stays, because it may be the id of a room.
+func Named(doc []byte) []byte {
+	m := masker{onlyNamed: true}
+	return m.maskJSON(doc, &place{})
+}
+
 // Normalize returns a spec as valid JSON in UTF-8.
 func Normalize(spec []byte) ([]byte, error) {
 	if spec = bytes.ToValidUTF8(text.OrBytes(spec), []byte("\uFFFD")); !scan.Valid(spec) {
@@ -50,6 +57,7 @@ func ListSecrets(content string) (values []string, references []Reference) {
 
 // masker masks one document, and records what it has found.
 type masker struct {
+	onlyNamed  bool // see Named
 	fields     []string
 	values     []string
 	references []Reference
@@ -88,7 +96,7 @@ func (m *masker) maskString(value string, at *place) string {
 	case (start[0] == '{' || start[0] == '[') && at.secrecy < likely && scan.Valid([]byte(value)):
 		return string(m.maskJSON([]byte(value), at))
 	default:
-		spans = findSecrets(value, at.secrecy, at.parent != nil && at.parent.name == "query")
+		spans = findSecrets(value, at.secrecy, at.parent != nil && at.parent.name == "query", m.onlyNamed)
 	}
 	for _, s := range spans {
 		m.values = append(m.values, value[s.start:s.end])

@@ -1,0 +1,91 @@
+package websocket
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gorilla/websocket"
+
+	"github.com/drm-cluster/drm/cluster"
+)
+
+// credentialSpec has credentials in every place that can have them.
+const credentialSpec = `{"url": "` + cursorURL + `&room=0a1b2c3d-1111-2222-3333-444455556666&access_token=u1", "headers": {"X-Key": "h1"},
+	"auth": {"type": "bearer", "token": "a1"}, "secrets": {"s": "s1"}, "subprotocols": ["v2", "p1"],
+	"handshake": [{"send": {"op": "login", "password": "l1"}}], "subscribe": [{"channel": "c1", "token": "t1"}],
+	"resume": {"capture": {"at": "data.n"}}}`
+
+// offerCursor runs a spec for a while as the given revision of its resource, and returns the cursor that it has offered.
+// The server sends the texts.
+func (s *memoryState) offerCursor(t *testing.T, spec string, rev int64, texts ...string) string {
+	cursors := make(chan string, 1)
+	dial := serveInMemory(t, func(conn *websocket.Conn, r *http.Request) {
+		cursors <- r.FormValue("at")
+		for range 2 {
+			readJSON(t, conn)
+		}
+		writeTexts(conn, texts...)
+		_ = readUntilClosed(conn)
+	})
+	claim := s.claim("n1", cluster.ChangeRenewed, time.Time{})
+	claim.SpecRev = rev
+	h := launch(t, setup{dial: dial, fields: spec, book: s.book, claim: claim})
+	time.Sleep(5 * time.Second)
+	h.stop(cluster.ErrChanged)
+	_ = h.awaitExit()
+	return <-cursors
+}
+
+var feedKey = cluster.Key{Kind: Kind, ID: "feed"}
+
+// An edit of the credentials keeps the position. A resource that is put again with other ones is another account.
+func TestCredentialsAreNoPartOfAPosition(t *testing.T) {
+	for old, isCredential := range map[string]bool{
+		"=u1": true, `"h1`: true, `"a1`: true, `"s1`: true, `"p1`: true, `"l1`: true, `"t1`: true, "-1111": false, `"c1`: false,
+	} {
+		for _, isRemoved := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				s, path := newMemoryState(t), cluster.ResourcePath(feedKey)
+				s.offerCursor(t, credentialSpec, s.memory.Put(path, credentialSpec), `{"n":7}`)
+				if isRemoved {
+					s.memory.Delete(path)
+				}
+				edited := strings.Replace(credentialSpec, old, old[:len(old)-1]+"2", 1)
+				if got, want := s.offerCursor(t, edited, s.memory.Put(path, edited)), isCredential && !isRemoved; (got == "7") != want {
+					t.Errorf("after a change of %s, removed: %t: got the cursor %q, want it kept: %t", old, isRemoved, got, want)
+				}
+			})
+		}
+	}
+}
+
+// While resume.send replaces subscribe, only a new session applies an edit of that.
+func TestEditedSubscriptionEndsASessionThatSkipsIt(t *testing.T) {
+	r := resumeSpec{Send: make(template, 1)}
+	if r.hashRequest([]byte(`{"subscribe": [{"token": "BTC"}]}`)) == r.hashRequest([]byte(`{"subscribe": [{"token": "ETH"}]}`)) {
+		t.Error("got the same hash for two subscriptions, want different ones")
+	}
+}
+
+// A record of 0.7 counts. It outlasts a new token although no message has come since, and 0.7 then still accepts it.
+func TestRecordOfRelease07(t *testing.T) {
+	const origin, originAfterEdit = "b8f6d20f70e9a42b", "c8d6d326090dfbd4" // as 0.7 computes them
+	synctest.Test(t, func(t *testing.T) {
+		s, path := newMemoryState(t), cluster.ResourcePath(feedKey)
+		rev, record := s.memory.Put(path, credentialSpec), "state/websocket/feed/"+resumeRecordName
+		s.memory.Put(record, `{"at":"1999-12-31T23:59:59Z","origin":"`+origin+`","site":"ws://feed.invalid:80","values":{"at":7},"discarded":2}`)
+		edited := strings.Replace(credentialSpec, `"a1"`, `"a2"`, 1)
+		if first, second := s.offerCursor(t, credentialSpec, rev), s.offerCursor(t, edited, s.memory.Put(path, edited)); first != "7" || second != "7" {
+			t.Errorf("got the cursors %q and %q, want 7 twice", first, second)
+		}
+		found, _ := s.memory.Get(record)
+		var stored resumeRecord
+		if err := json.Unmarshal(found.Value, &stored); err != nil || stored.Origin != originAfterEdit || stored.Discarded != 2 {
+			t.Errorf("got the record %s, want the origin %s and 2 discarded messages", found.Value, originAfterEdit)
+		}
+	})
+}
