@@ -166,7 +166,7 @@ func TestStopHidesNoGapFromTheNextRun(t *testing.T) {
 		wantQuery, output string        // of the next run
 	}{
 		"an old cursor": {
-			[]string{`1s {"n":1,"at":10} {"n":2,"at":20} 2s {"n":3,"at":30}`, `{"n":9,"at":90}`},
+			[]string{`1s {"n":1,"at":10} {"n":2,"at":20} 2s {"n":3,"at":30} 9s {"n":4,"at":40} 1s {"n":5,"at":50}`, `{"n":9,"at":90}`},
 			2 * time.Second, 14 * time.Second,
 			"at=20", "[,20s] 9",
 		},
