@@ -33,11 +33,14 @@ type resumeRecord struct {
 	Account control.Stamp `json:"account,omitzero"`
 }
 
-// hashRequest returns a hash of what selects the messages, and of resume.capture. A session outlasts every edit that
+// requestFields select the messages.
+var requestFields = []string{"url", "url_from.url", "url_from.method", "url_from.body", "url_from.extract", "handshake", "subscribe"}
+
+// hashRequest returns a hash of the requestFields and of resume.capture. A session outlasts every edit that
 // keeps it, such as one of the credentials.
 func (r *resumeSpec) hashRequest(spec []byte) string {
 	sum := sha256.New()
-	fmt.Fprintln(sum, r.Capture, control.HashRequest(spec, "url", "url_from.url", "url_from.method", "url_from.body", "url_from.extract", "handshake", "subscribe"))
+	fmt.Fprintln(sum, r.Capture, control.HashRequest(spec, requestFields...))
 	if len(r.Send) > 0 { // only a new session sends subscribe, in which "token" may as well name a currency
 		var fields struct{ Subscribe json.RawMessage }
 		_ = json.Unmarshal(spec, &fields)
