@@ -33,7 +33,8 @@ var pollScenarios = scenarios{
 		s.expectRequest("GET /prices.csv").respond("sku,Unit price\n007,1.50\n")
 		s.expectRequest("GET /prices.csv").respond("sku,Unit price\n007,1.50\n008,2\n")
 		s.expectRequest("GET /prices.csv").respond("sku,Unit price\n007,1.75\n008,2\n")
-		s.expectData(`{"sku":"007","price":1.5}`, `{"sku":"008","price":2}`, `{"sku":"007","price":1.75}`)
+		s.expectRequest("GET /prices.csv").respond("sku,Unit price\n007,1.50\n008,2\n")
+		s.expectData(`{"sku":"007","price":1.5}`, `{"sku":"008","price":2}`, `{"sku":"007","price":1.75}`, `{"sku":"007","price":1.5}`)
 	},
 	"Next links and the `Link` header": func(s *stage) {
 		s.put("http_poll")
@@ -74,6 +75,13 @@ var pollScenarios = scenarios{
 }
 
 var pollRecipeScenarios = scenarios{
+	"Changes of some members": func(s *stage) {
+		s.put("http_poll")
+		for _, row := range []string{"007,1.50,9", "007,1.50,8", "007,1.75,7"} {
+			s.expectRequest("GET /prices.csv").respond("sku,Unit price,stock\n" + row + "\n")
+		}
+		s.expectData(`{"sku":"007","Unit price":"1.50","stock":"9"}`, `{"sku":"007","Unit price":"1.75","stock":"7"}`)
+	},
 	"Offset and limit": func(s *stage) {
 		s.put("http_poll")
 		s.expectRequest("GET /orders?limit=100&offset=0").respond(`{"orders":[{"id":1}],"total":200}`)
