@@ -25,7 +25,7 @@ type fileSpec struct {
 
 	Path   string     `json:"path"` // relative to --sink-dir; may contain {kind} and {id}
 	Rotate rotateSpec `json:"rotate"`
-	Sync   bool       `json:"sync"` // fsync after each write
+	Sync   bool       `json:"sync"` // fsync each batch, even of a feed without a position
 }
 
 // rotateSpec configures file rotation.
@@ -37,7 +37,7 @@ type rotateSpec struct {
 }
 
 func defaultFile() *fileSpec {
-	return &fileSpec{commonSpec: defaultCommon(metrics.SinkFile, 1000), Rotate: rotateSpec{Size: 100 << 20, Keep: 7}}
+	return &fileSpec{commonSpec: defaultCommon(metrics.SinkFile, 1000), Rotate: rotateSpec{Size: 100 << 20}}
 }
 
 func (f *fileSpec) check() error {
@@ -72,6 +72,9 @@ type fileTarget struct {
 	spec *fileSpec
 	path string // empty until the file is opened
 	file atomic.Pointer[pool.Share[string, *sharedFile]]
+
+	hasPosition *atomic.Bool              // nil without SyncWhile
+	writtenAt   atomic.Pointer[time.Time] // of the batch that waits for its sync, or nil
 }
 
 // send implements target. It opens the shared file on first use and appends the batch with one write.
@@ -87,10 +90,25 @@ func (t *fileTarget) send(ctx context.Context, batch []Message) error {
 		t.path = t.spec.expandPath(batch[0])
 		t.file.Store(t.set.files.Open(t.path, func() *sharedFile { return newSharedFile(t.set.dir, t.path, t.spec) }))
 	}
-	if err := t.file.Load().Value.write(ctx, lines); err != nil {
+	if err := t.writeLines(ctx, lines); err != nil {
 		return fmt.Errorf("write to file %s: %w", t.path, explainFileError(err))
 	}
 	return nil
+}
+
+// writeLines appends lines to the open file, and waits for their sync if they need one.
+func (t *fileTarget) writeLines(ctx context.Context, lines []byte) error {
+	file := t.file.Load().Value
+	if !t.spec.Sync && (t.hasPosition == nil || !t.hasPosition.Load()) {
+		return file.write(ctx, lines)
+	}
+	var round *syncRound
+	if err := file.writeThen(ctx, lines, func() { round = file.log.current.requestSync() }); err != nil {
+		return err
+	}
+	t.writtenAt.Store(new(time.Now()))
+	defer t.writtenAt.Store(nil)
+	return round.await(ctx)
 }
 
 // explainFileError adds the remedy to an error that says that the node can't write to its directory.
@@ -103,7 +121,7 @@ func explainFileError(err error) error {
 
 // checkWrite implements localTarget.
 func (t *fileTarget) checkWrite() error {
-	if file := t.file.Load(); file != nil && file.Value.isBlocked() {
+	if file := t.file.Load(); file != nil && file.Value.isBlocked() || isOverdue(t.writtenAt.Load()) {
 		return errors.New("write to file: the write is blocked; check the file system of --sink-dir")
 	}
 	return nil
@@ -122,7 +140,7 @@ type sharedFile struct {
 }
 
 func newSharedFile(dir, path string, spec *fileSpec) *sharedFile {
-	log := &logFile{dir: dir, path: path, rotate: spec.Rotate, sync: spec.Sync}
+	log := &logFile{dir: dir, path: path, rotate: spec.Rotate}
 	return &sharedFile{newLineWriter(log), log}
 }
 
@@ -141,9 +159,8 @@ func (f *sharedFile) closeIfIdle() {
 type logFile struct {
 	dir, path string
 	rotate    rotateSpec
-	sync      bool
 
-	current   *os.File // nil if not open
+	current   *syncedFile // nil if not open
 	size      int64
 	writtenAt time.Time // time of the last write
 }
@@ -163,18 +180,12 @@ func (l *logFile) Write(lines []byte) (int, error) {
 	}
 	l.size += int64(n)
 	l.writtenAt = time.Now()
-	if l.sync {
-		if err := l.current.Sync(); err != nil {
-			l.close()
-			return n, err
-		}
-	}
 	return n, nil
 }
 
 // prepareWrite opens or reopens the file, and rotates it if that is due before more bytes are appended.
 func (l *logFile) prepareWrite(more int64, now time.Time) error {
-	if l.current != nil && l.wasReplaced() {
+	if l.current != nil && (l.wasReplaced() || l.current.hasFailed()) {
 		l.close()
 	}
 	if l.current == nil {
@@ -234,10 +245,11 @@ func (l *logFile) open() (err error) {
 	if err := root.MkdirAll(filepath.Dir(l.path), 0o755); err != nil {
 		return err
 	}
-	l.current, err = root.OpenFile(l.path, os.O_CREATE|os.O_RDWR|os.O_APPEND, 0o640)
+	file, err := root.OpenFile(l.path, os.O_CREATE|os.O_RDWR|os.O_APPEND, 0o640)
 	if err != nil {
 		return err
 	}
+	l.current = &syncedFile{File: file, dir: l.dir, path: l.path}
 	defer func() {
 		if err != nil {
 			l.close()
@@ -320,7 +332,7 @@ func (l *logFile) listRotated(root *os.Root) ([]string, error) {
 
 func (l *logFile) close() {
 	if l.current != nil {
-		_ = l.current.Close()
+		l.current.close()
 	}
 	l.current = nil
 }

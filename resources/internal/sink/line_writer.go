@@ -34,6 +34,11 @@ func (w *lineWriter) release() { <-w.lock }
 
 // write writes whole lines with a single Write call. It returns when that call returns or ctx ends.
 func (w *lineWriter) write(ctx context.Context, lines []byte) error {
+	return w.writeThen(ctx, lines, func() {})
+}
+
+// writeThen is write, and calls then after a successful write, before it releases the lock.
+func (w *lineWriter) writeThen(ctx context.Context, lines []byte, then func()) error {
 	if err := w.acquire(ctx); err != nil {
 		return err
 	}
@@ -45,6 +50,9 @@ func (w *lineWriter) write(ctx context.Context, lines []byte) error {
 	go func() {
 		defer w.release()
 		_, err := w.writeLocked(lines)
+		if err == nil {
+			then()
+		}
 		done <- err
 	}()
 	select {
@@ -78,7 +86,7 @@ func (w *lineWriter) writeLocked(lines []byte) (written int, err error) {
 const blockedAfter = 10 * time.Second
 
 // isBlocked reports whether the write in progress has lasted for blockedAfter.
-func (w *lineWriter) isBlocked() bool {
-	begun := w.begunAt.Load()
-	return begun != nil && time.Since(*begun) >= blockedAfter
-}
+func (w *lineWriter) isBlocked() bool { return isOverdue(w.begunAt.Load()) }
+
+// isOverdue reports whether blockedAfter has passed since begun, which may be nil.
+func isOverdue(begun *time.Time) bool { return begun != nil && time.Since(*begun) >= blockedAfter }

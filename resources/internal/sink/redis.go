@@ -30,7 +30,7 @@ type redisSpec struct {
 }
 
 func defaultRedis() *redisSpec {
-	return &redisSpec{remoteSpec: defaultRemote(metrics.SinkRedis, 100), Target: redisconn.DefaultTarget(), MaxLen: 1_000_000}
+	return &redisSpec{remoteSpec: defaultRemote(metrics.SinkRedis, 100), Target: redisconn.DefaultTarget()}
 }
 
 func (r *redisSpec) check() error {

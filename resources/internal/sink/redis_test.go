@@ -289,3 +289,19 @@ func TestRedisChannelOfAFullServer(t *testing.T) {
 		t.Errorf("not published: %v", context.Cause(ctx))
 	}
 }
+
+func TestRedisTrimsOnlyWithMaxLen(t *testing.T) {
+	server := redistest.Start(t)
+	server.Do("EVAL", `for n = 1, 1001000 do redis.call('XADD', 's', '*', 'n', 1) end`, 0)
+	for _, step := range []struct {
+		fields   string
+		min, max int64
+	}{{"", 1_001_001, 1_001_001}, {`, "max_len": 1000000`, 1_000_000, 1_000_200}} {
+		s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "redis", "stream": "s", "url": "`+server.URL()+`"`+step.fields+`}`), func(error) {})
+		send(t, s, sampleMessages(1))
+		s.Close()
+		if n := server.Do("XLEN", "s").(int64); n < step.min || n > step.max {
+			t.Errorf("with %q, the stream has %d entries; want %d to %d", step.fields, n, step.min, step.max)
+		}
+	}
+}
