@@ -15,6 +15,7 @@
 //
 // A kind keeps to this by moving a stored position only as far as Feed.IsSettled allows, and by queuing a gap whenever
 // it can't show that nothing was missed (Order). It queues that gap before the next item, and before any position
-// that would hide the gap from the next run. A gap has a start only if that is proven (Watermark). test/conservation
-// checks the result from outside.
+// that would hide the gap from the next run. A gap has a start only if that is proven (Watermark). A message that an
+// expression has failed on is settled only after a later one has worked (failed.go). test/conservation checks the
+// result from outside.
 package pipeline

@@ -55,10 +55,11 @@ type Config struct {
 	QuotesText bool
 	// Address is the attribute that names the source in the log.
 	Address slog.Attr
-	// Acks and OnSettled are told of the sink's progress. Both are optional. OnSettled must neither block nor call the
-	// Feed.
+	// Acks and OnSettled are told of the sink's progress. OnLost is told of positions that have only a gap, before they
+	// are settled. All are optional. The functions must neither block nor call the Feed.
 	Acks      *Acks
 	OnSettled func(position uint64)
+	OnLost    func(first, last uint64)
 }
 
 // Item is a message on its way to the sink.
@@ -98,9 +99,10 @@ type Feed struct {
 	socket      footprint.Socket            // see WatchSocket
 	sinkFails   atomic.Bool                 // the sink is blocked, and not merely slow
 
-	replays                    atomic.Bool
+	replays, hasPosition       atomic.Bool
 	discarded                  atomic.Int32
 	queued, settled, abandoned atomic.Uint64           // positions
+	failedAt                   atomic.Uint64           // the first position that a failed expression holds back, or 0; see failed.go
 	overflowedAt               atomic.Uint64           // the first unsettled position when the full buffer last dropped a message
 	readLag                    atomic.Pointer[readLag] // nil while the connection has caught up
 	lastLost                   uint64                  // a position; used only by the buffer's delivery
@@ -118,6 +120,7 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	f := &Feed{kind: k, ctx: ctx, config: config, key: c.Key, epoch: c.Epoch, node: unique.Make(c.Node), Tokens: tokens.NewCache(ctx, k.Book, c)}
 	f.observer, f.pacer = observer, limit.NewPacer(ctx)
 	f.SetReplays(config.Replays)
+	f.SetHasPosition(config.Replays)
 	f.Gauge.meter, f.Gauge.kind = &k.Meter, c.Key.Kind
 	f.status.ctx, f.status.publish, f.status.secrets = ctx, c.Report, f.Tokens.Secrets
 	c.Report = f.status.setCondition
@@ -132,6 +135,7 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	f.deliveryCtx = c.Held
 	f.buffer.Open(k.Sinks, config.Sink, config.Buffer, c, (*owner)(f))
 	f.buffer.Sink.UseTokens(f.Tokens)
+	f.buffer.Sink.SyncWhile(&f.hasPosition)
 	f.Tokens.AssignLoginsToSink()
 	if config.Acks != nil {
 		config.Acks.countBuffered = f.buffer.Len
@@ -197,6 +201,7 @@ func (f *Feed) Push(i *Item) error {
 		f.observer.AddItem(i.ID, i.Data)
 	}
 	f.queued.Add(1)
+	f.releasePosition()
 	if f.config.Buffer == nil && !i.Since.IsZero() { // only a connection that has caught up gives its items a start
 		f.readLag.Store(nil)
 	}
@@ -206,6 +211,7 @@ func (f *Feed) Push(i *Item) error {
 // Drop accounts for a message that drm has decided not to deliver. reason is one of metrics.DropReasons, cause names
 // the remedy, and since is as in Item.
 func (f *Feed) Drop(reason string, cause error, since time.Time) {
+	f.holdPosition(reason)
 	f.CountLoss(reason, 1, cause)
 	f.EndGap(sink.Gap{From: since, Reason: cause.Error()})
 }
@@ -217,8 +223,9 @@ func (f *Feed) CountLoss(reason string, n int, cause error) {
 }
 
 // Flush delivers the queued messages of a source that can wait. Settled then equals Position, unless the sink has
-// rejected the last messages. Only a later message can show whether they are bad or the sink is, so the source should
-// then read on, without storing its position or confirming it to the server. The error is the cause of the run's end.
+// rejected the last messages or an expression has failed on them. Only a later message can show whether they are bad, so
+// the source should then read on, without storing its position or confirming it to the server. The error is the cause of
+// the run's end.
 func (f *Feed) Flush() error {
 	if f.config.IsReplaySure != nil { // the source may be unable to replay
 		defer f.trackReadLag()()
@@ -237,7 +244,8 @@ func (f *Feed) LastBlocked() time.Time { return f.buffer.Waited() }
 func (f *Feed) Position() uint64 { return f.queued.Load() }
 
 // Settled returns the position up to which everything is delivered, or is lost and covered by a gap that the sink has.
-func (f *Feed) Settled() uint64 { return f.settled.Load() }
+// It stays before failed messages until a later one has worked.
+func (f *Feed) Settled() uint64 { return f.limitToFailure(f.settled.Load()) }
 
 // Abandoned returns the position of the last message that the sink has given up on. It is above Settled while the sink
 // lacks the gap for that message.

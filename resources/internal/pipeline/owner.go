@@ -123,6 +123,7 @@ func (o *owner) Report(c cluster.Condition) {
 // Sent implements sink.Owner.
 func (o *owner) Sent(position uint64) {
 	o.settled.Store(position)
+	position = (*Feed)(o).limitToFailure(position)
 	if o.config.OnSettled != nil {
 		o.config.OnSettled(position)
 	}
@@ -135,5 +136,8 @@ func (o *owner) MayBlock() bool { return o.config.Acks != nil }
 // Lost discards the acknowledgements of messages that will never reach the sink.
 func (o *owner) Lost(first, last uint64) {
 	o.lastLost = last
+	if o.config.OnLost != nil {
+		o.config.OnLost(first, last)
+	}
 	o.config.Acks.markLost(first, last)
 }

@@ -37,6 +37,7 @@ type status struct {
 	trouble   *trouble             // nil while there is nothing to add
 	problems  *[problemTypes]error // nil until there is one
 	isRefused bool                 // see showRefresh
+	isHeld    bool                 // see setHeld
 	closed    bool
 }
 
@@ -152,6 +153,9 @@ func (s *status) refreshLater() {
 func (s *status) refresh() {
 	t, now := s.trouble, time.Now()
 	t.refreshedAt = now
+	if s.isHeld && t.loss.err != nil {
+		t.loss.until = now.Add(troubleDuration)
+	}
 	next := time.Duration(0)
 	for _, series := range []*expiringError{&t.loss, &t.warning} {
 		if left := series.until.Sub(now); left <= 0 {
@@ -177,13 +181,17 @@ func (s *status) refresh() {
 
 // describeLoss returns the error that the status shows for lost messages, or nil. The caller holds s.mu.
 func (s *status) describeLoss() error {
+	remedy := ""
+	if s.isHeld {
+		remedy = heldRemedy
+	}
 	switch t := s.trouble; {
 	case t == nil || t.loss.err == nil:
 		return nil
 	case t.lost == 1:
-		return fmt.Errorf("lost a message: %w", s.secrets.HideError(t.loss.err))
+		return fmt.Errorf("lost a message: %w%s", s.secrets.HideError(t.loss.err), remedy)
 	default:
-		return fmt.Errorf("lost %d messages: %w", t.lost, s.secrets.HideError(t.loss.err))
+		return fmt.Errorf("lost %d messages: %w%s", t.lost, s.secrets.HideError(t.loss.err), remedy)
 	}
 }
 
