@@ -27,6 +27,7 @@ type cursorRecord struct {
 	Key    string `json:"key"`
 	ID     string `json:"id"`
 	Passed int64  `json:"passed"`
+	Gap    string `json:"gap,omitempty"` // see cursor.discarded
 
 	Account control.Stamp `json:"account,omitzero"`
 }
@@ -39,7 +40,8 @@ const unknownCount = -1
 type cursor struct {
 	key         string
 	account     control.Stamp
-	discarded   string // why the stored cursor is not used
+	discarded   string // why an earlier cursor was given up, until the sink has the gap for that
+	gapAt       uint64 // the position of that gap; 0 until it is queued
 	runState    *state.Page
 	out         *pipeline.Feed
 	at          entryID
@@ -84,7 +86,7 @@ func (c *cursor) load(ctx context.Context, book *state.Book, resource cluster.Ke
 			return nil
 		}
 		c.at, err = parseEntryID(k.ID)
-		c.initialized, c.added = err == nil, k.Passed
+		c.initialized, c.added, c.discarded = err == nil, k.Passed, k.Gap
 		if k.Account != c.account {
 			c.unwritten = &streamPlace{c.at, c.added}
 		}
@@ -102,19 +104,33 @@ func (c *cursor) moveTo(to entryID, added int64) {
 	c.at, c.added, c.initialized = to, added, true
 }
 
+// reportDiscarded queues the gap for a cursor that was given up, once. The stored cursor names that gap until the sink
+// has it, so that a later run can repeat it.
+func (c *cursor) reportDiscarded() {
+	if c.discarded != "" && c.gapAt == 0 {
+		c.out.QueueGap(sink.Gap{To: time.Now(), Reason: c.discarded})
+		c.gapAt = c.out.Position()
+		c.unsettled.Add(c.gapAt, streamPlace{c.at, c.added})
+	}
+}
+
 // batchSize returns how many entries to request next.
 func (c *cursor) batchSize(s *spec) int { return s.batchSize(s.Stream.Count, c.avgSize) }
 
 // persist writes the last settled position to etcd if that has moved. Unless force is set, it writes at most
 // once per cursorFlushInterval.
 func (c *cursor) persist(ctx context.Context, force bool) error {
-	if place, found := c.unsettled.TakeSettled(c.out.Settled()); found {
+	settled := c.out.Settled()
+	if place, found := c.unsettled.TakeSettled(settled); found {
 		c.unwritten = &place
+	}
+	if c.gapAt != 0 && c.gapAt <= settled {
+		c.discarded = ""
 	}
 	if c.unwritten == nil || !force && time.Since(c.writtenAt) < cursorFlushInterval {
 		return nil
 	}
-	value, err := json.Marshal(cursorRecord{c.key, c.unwritten.at.String(), c.unwritten.added, c.account})
+	value, err := json.Marshal(cursorRecord{c.key, c.unwritten.at.String(), c.unwritten.added, c.discarded, c.account})
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,7 @@ type feed struct {
 	subs      []*subscription
 
 	keyEvents *keyEvents // nil unless a subscription may receive key events
+	lost      *losses    // nil unless the mode is list
 
 	refusals chan struct{} // signals that at least one subscription was refused
 
@@ -47,7 +48,12 @@ func (r *Runner) newFeed(ctx context.Context, c cluster.Claim) (*feed, error) {
 	if config.Replays = spec.isPullMode(); !config.Replays {
 		config.Buffer = &spec.Buffer
 	}
-	f := &feed{Runner: r, ctx: ctx, spec: spec, claim: c, out: r.kind.Open(ctx, c, config), refusals: make(chan struct{}, 1)}
+	f := &feed{Runner: r, ctx: ctx, spec: spec, claim: c, refusals: make(chan struct{}, 1)}
+	if spec.Mode == modeList {
+		f.lost = &losses{}
+		config.OnLost = f.lost.add
+	}
+	f.out = r.kind.Open(ctx, c, config)
 	f.claim.Spec = nil // already parsed
 	f.connector = f.out.NewConnector(&spec.Reconnect, c.Past)
 	return f, nil

@@ -32,20 +32,21 @@ type listReader struct {
 	avgSize               int       // average bytes per element in the last batch; 0 if unknown
 	emptyAt               time.Time // when both lists last had nothing new; zero if they never had
 	// queued holds the first elements of the processing list, which the pipeline has. They outlast one batch only while
-	// the sink rejects them.
+	// the sink rejects them, or an expression has failed on them.
 	queued      []queuedElement
 	queuedBytes int
 	unwatched   int // the first elements of queued, which were read before the current WATCH
+
+	keepsExcluded bool // the server has refused removeExcluded
 }
 
-// maxQueued limits listReader.queued, as does four times buffer.max_bytes. Elements that the filter excludes wait there
-// too if they follow a rejected one.
+// maxQueued limits listReader.queued, as does four times buffer.max_bytes. A longer run of bad elements blocks the list.
 const maxQueued = 10_000
 
-// queuedElement is an element and its position in the pipeline.
+// queuedElement is an element and the positions of its items and gaps in the pipeline.
 type queuedElement struct {
-	data     []byte // nil if it is too long
-	position uint64
+	data []byte // nil if it is too long
+	positionRange
 }
 
 // runList delivers the elements of the list until the run ends. It then returns undelivered elements to the source
@@ -82,6 +83,9 @@ func processingKey(key, id string) string {
 func (r *listReader) run() error {
 	for r.ctx.Err() == nil {
 		if !r.hasSettled() && (len(r.queued) >= maxQueued || r.queuedBytes >= 4*r.spec.maxRead()) {
+			if err := r.removeExcluded(); err != nil {
+				return fmt.Errorf("remove excluded elements: %w", err)
+			}
 			_ = fence.Wait(r.ctx, pollInterval) // the loop checks the context
 			continue
 		}
@@ -195,59 +199,26 @@ func (r *listReader) confirmQueued(n int) (bool, error) {
 	return err == nil, err
 }
 
-// forgetQueued removes the first n elements from r.queued, and returns their data.
-func (r *listReader) forgetQueued(n int) (elements [][]byte) {
+// forgetQueued removes the first n elements from r.queued.
+func (r *listReader) forgetQueued(n int) {
 	for _, e := range r.queued[:n] {
-		elements, r.queuedBytes = append(elements, e.data), r.queuedBytes-len(e.data)
+		r.queuedBytes -= len(e.data)
 	}
 	r.queued = slices.Delete(r.queued, 0, n)
-	return elements
 }
-
-// tooLongKey returns the name of the list to which oversized elements are moved.
-func (r *listReader) tooLongKey() string { return r.processing + ":too_long" }
 
 // queueElements passes elements of the processing list to the pipeline. An oversized one is reported as a gap.
 func (r *listReader) queueElements(elements [][]byte) {
 	for _, data := range elements {
+		first := r.out.Position() + 1
 		if i := (item{channel: r.key, data: data, since: r.emptyAt}); r.isTooLong(data) {
-			r.dropTooLong(i, "; it was moved to the list "+r.tooLongKey())
+			r.dropTooLong(i, "; it was moved to the list "+r.processing+tooLongSuffix)
 			data = nil
 		} else {
 			r.queueItem(i)
 		}
-		r.queued, r.queuedBytes = append(r.queued, queuedElement{data, r.out.Position()}), r.queuedBytes+len(data)
+		r.queued, r.queuedBytes = append(r.queued, queuedElement{data, positionRange{first, r.out.Position()}}), r.queuedBytes+len(data)
 	}
-}
-
-// hasSettled reports whether the first queued element can be removed.
-func (r *listReader) hasSettled() bool {
-	return len(r.queued) > 0 && r.out.IsSettled(r.queued[0].position)
-}
-
-// removeSettled removes the first settled elements from the processing list, which must be watched. An oversized one is
-// moved on its own. removeSettled forgets them first: if the removal fails, they are delivered again, and no others are
-// removed in their place. If the list has changed, it forgets all.
-func (r *listReader) removeSettled() error {
-	if !r.hasSettled() {
-		return nil
-	}
-	n, settled, tooLong := 1, r.out.Settled(), r.queued[0].data == nil
-	for !tooLong && n < len(r.queued) && r.queued[n].position <= settled && r.queued[n].data != nil {
-		n++
-	}
-	if same, err := r.confirmQueued(n); !same {
-		r.forgetQueued(len(r.queued))
-		return err
-	}
-	elements := r.forgetQueued(n)
-	if tooLong {
-		return r.moveWatched(listMove{count: 1, from: r.processing, fromEnd: "LEFT", to: r.tooLongKey(), toEnd: "RIGHT", minSize: int(r.spec.MaxPayload) + 1})
-	}
-	if err := r.execWatched([]any{"LTRIM", r.processing, len(elements), -1}); !isOutOfMemory(err) {
-		return err
-	}
-	return r.removeByValue(r.processing, 1, elements)
 }
 
 // requeue removes the settled elements, and moves the others back to the end of the source list that they came from.

@@ -61,8 +61,24 @@ func (r *listReader) removeByValue(list string, direction int, elements [][]byte
 	return err
 }
 
+// removeFromFullServer executes removals without a transaction.
+func (r *listReader) removeFromFullServer(removals []removal) (err error) {
+	for _, step := range removals {
+		if step.suffix == "" {
+			err = r.removeByValue(r.processing, 1, step.elements)
+		} else {
+			err = r.moveByScript(r.describeMove(step))
+		}
+		if err != nil {
+			r.forgetQueued(len(r.queued)) // they no longer begin the list
+			return err
+		}
+	}
+	return nil
+}
+
 // deliverInPlace delivers the next element without moving it to processing, for users who may not run scripts. Another
-// worker on the list may take the same element meanwhile.
+// worker on the list may take the same element meanwhile. An element that is lost stays, because it can't be set aside.
 func (r *listReader) deliverInPlace() error {
 	at, direction := 0, 1
 	if r.from == "RIGHT" {
@@ -80,12 +96,17 @@ func (r *listReader) deliverInPlace() error {
 	case r.isTooLong(elements[0]):
 		return errFull
 	}
+	first := r.out.Position() + 1
 	r.queueItem(item{channel: r.key, data: elements[0], since: r.emptyAt})
-	for err = r.out.Flush(); err == nil && !r.out.IsSettled(r.out.Position()); {
+	own := positionRange{first, r.out.Position()}
+	for err = r.out.Flush(); err == nil && own.first <= own.last && !r.out.IsSettled(own.last) && !r.lost.overlaps(own); {
 		err = fence.Wait(r.ctx, pollInterval) // the sink rejects it, and no later element can be taken
 	}
 	if err != nil {
 		return err
+	}
+	if r.lost.overlaps(own) {
+		return errFull
 	}
 	return r.removeByValue(r.key, direction, elements)
 }

@@ -38,6 +38,10 @@ func (f *feed) readStream(writeCtx context.Context, c *cursor, conn *ownConn) er
 	if err := f.initCursor(writeCtx, c, conn); err != nil {
 		return err
 	}
+	c.reportDiscarded()
+	if err := f.out.Flush(); err != nil {
+		return err
+	}
 	for {
 		r, err := f.readBatch(c, conn)
 		if err != nil {
@@ -75,14 +79,8 @@ func (f *feed) initCursor(writeCtx context.Context, c *cursor, conn *ownConn) er
 	if err != nil {
 		return fmt.Errorf("find the end of the stream: %w", err)
 	}
-	c.moveTo(at, added) // before the gap, so that storing it doesn't wait for the sink
-	if c.discarded != "" {
-		f.out.QueueGap(sink.Gap{To: time.Now(), Reason: c.discarded})
-	}
-	if err := c.persist(writeCtx, true); err != nil {
-		return err
-	}
-	return f.out.Flush()
+	c.moveTo(at, added)
+	return c.persist(writeCtx, true)
 }
 
 // streamBatch is the result of one read of a stream.

@@ -263,7 +263,8 @@ func TestEditedStreamKeyReportsAGap(t *testing.T) {
 	h.expectGap("stream.key was edited")
 }
 
-// The start of the new stream is stored although the sink doesn't take the gap, or the next run would start later.
+// The start of the new stream is stored although the sink doesn't take the gap, or the next run would start later. The
+// runs after it repeat the gap until the sink has it.
 func TestEditedStreamKeyLosesNothingWhileTheSinkFails(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
@@ -276,8 +277,17 @@ func TestEditedStreamKeyLosesNothingWhileTheSinkFails(t *testing.T) {
 	h.awaitState(control.StateSinkBlocked)
 	w.add("2-0", "b")
 	h.stop()
+	h = w.runStream("")
+	h.awaitState(control.StateSinkBlocked)
+	h.stop()
 	w.extraFields = ""
-	w.runStream("").expectEntry("2-0", "b")
+	h = w.runStream("")
+	h.expectGap("stream.key was edited")
+	h.expectEntry("2-0", "b")
+	w.awaitCursor("2-0")
+	h.stop()
+	w.add("3-0", "c")
+	w.runStream("").expectEntry("3-0", "c")
 }
 
 // A blocked read never sees an entry that is trimmed in the transaction that added it. The loss is reported immediately

@@ -40,8 +40,8 @@ var redisMutants = []mutant{
 	{
 		rule: "A stream resumes at its start position even if the first holder received nothing.", broken: "the start position is not stored",
 		edits: []edit{
-			{"resources/redis/stream.go", "c.moveTo(at, added) //", "c.at, c.added, c.initialized = at, added, true //"},
-			{"resources/redis/stream.go", "	if err := c.persist(writeCtx, true); err != nil {\n		return err\n	}\n	return f.out.Flush()", "	return f.out.Flush()"},
+			{"resources/redis/stream.go", "c.moveTo(at, added)", "c.at, c.added, c.initialized = at, added, true"},
+			{"resources/redis/stream.go", "return c.persist(writeCtx, true)", "return nil"},
 		},
 		in: "resources/redis", test: "TestStreamIsReadOn", output: `no event`,
 	},
