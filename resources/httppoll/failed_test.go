@@ -50,7 +50,7 @@ func TestFailedMessagesOfPolls(t *testing.T) {
 		"one that confirms": {&queue{produced: 5, pageSize: 2, confirms: true}, items + cursor, []string{typo, typo, ""}, "1 2 3 4 5"},
 		"pages":             {&queue{produced: 5, pageSize: 2, confirms: true}, items + cursor + pages, []string{typo, ""}, "1 2 3 4 5"},
 		"bodies":            {&queue{produced: 3, pageSize: 2}, cursor, []string{typo, `, "filter": "len(data) > 0"`}, "[1,2] [3]"},
-		"an ETag":           {&queue{produced: 2, pageSize: 2}, "", []string{typo, ""}, "[1,2]"},
+		"an ETag":           {&queue{produced: 2, pageSize: 2}, "", []string{typo, `, "transform": "data"`}, "[1,2]"},
 		"an edited filter": {
 			&queue{produced: 12, pageSize: 2, confirms: true}, items + cursor, []string{"", `, "filter": "data.x"`, ""}, "1 2 3 4 5 6 7 8 9 10 11 12",
 		},

@@ -20,7 +20,7 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/redistest"
 )
 
-// A Redis stream receives all messages in order over one connection and is trimmed to max_len. A channel's subscribers
+// A Redis stream receives all messages in order over one connection. A channel's subscribers
 // receive them too. While the server rejects messages, the sink reports the error and retries.
 func TestRedis(t *testing.T) {
 	server := redistest.Start(t)
