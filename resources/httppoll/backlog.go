@@ -16,6 +16,7 @@ import (
 //     them after a wait that grows with their number. They still wait for the sink, and only a stop can lose them.
 //   - A sink that has never accepted a message is probably misconfigured, and the edit that corrects it is a stop. So
 //     for such a sink, a poll passes only single messages, and ever more slowly.
+//   - The same holds for messages that an expression has failed on, except that they don't wait for the sink.
 //   - The next run learns of the unsettled messages that the server may have forgotten (leftovers.go).
 
 const (
@@ -45,12 +46,12 @@ type unsettledMessage struct {
 	queuedItem
 	holdsCursor bool // no request may have a cursor beyond the message
 	mayVanish   bool // the server may have forgotten the message
+	hasFailed   bool // the sink gets only a gap
 }
 
-// add records a queued message, or the gap in its place. holdsCursor means that the cursor is to keep the message at
-// the server.
+// add records a queued message. holdsCursor means that the cursor is to keep the message at the server.
 func (b *backlog) add(m queuedItem, holdsCursor bool) {
-	b.messages = append(b.messages, unsettledMessage{m, holdsCursor, !holdsCursor})
+	b.messages = append(b.messages, unsettledMessage{queuedItem: m, holdsCursor: holdsCursor, mayVanish: !holdsCursor})
 	b.messages = b.messages[max(0, len(b.messages)-maxBacklog):]
 	if holdsCursor {
 		b.queued, b.hasGrown = b.queued+1, !b.heldSince.IsZero()
@@ -58,6 +59,12 @@ func (b *backlog) add(m queuedItem, holdsCursor bool) {
 			b.heldSince = time.Now()
 		}
 	}
+}
+
+// addFailed is add for the gap in place of a message that an expression has failed on.
+func (b *backlog) addFailed(m queuedItem, holdsCursor bool) {
+	b.add(m, holdsCursor)
+	b.messages[len(b.messages)-1].hasFailed = true
 }
 
 // chooseCursor returns the cursor for the next poll. newest is the one after the last response.
@@ -117,7 +124,7 @@ func (b *backlog) passCursor(cursor string) {
 
 func (b *backlog) removeSettled(settled uint64) {
 	b.sinkHasWorked = b.sinkHasWorked ||
-		slices.ContainsFunc(b.messages, func(m unsettledMessage) bool { return m.holdsCursor && m.position <= settled })
+		slices.ContainsFunc(b.messages, func(m unsettledMessage) bool { return m.holdsCursor && !m.hasFailed && m.position <= settled })
 	b.messages = slices.DeleteFunc(b.messages, func(m unsettledMessage) bool { return m.position <= settled })
 	if len(b.messages) == 0 {
 		b.messages = nil // thousands of resources wait for their next poll

@@ -142,7 +142,7 @@ func TestRejectedMessagesOfPolls(t *testing.T) {
 		"a page token that doesn't":    {&queue{pageSize: 2}, items + cursor + tokens, "BREAK 5 POLL EDIT 1 POLL", "1 2 3 4 5 6", 0},
 		"pages that are listed once":   {&queue{pageSize: 2, consumes: true}, items + tokens, "BREAK 3 POLL EDIT 1 POLL", "gap 4", 3},
 		"listed again on a later page": {&queue{pageSize: 2}, items + tokens, "3 POLL BREAK 2 POLL EDIT 1 POLL", "1 2 3 4 5 6", 0},
-		"the gap of a dropped item":    {&queue{pageSize: 9, confirms: true}, items + cursor + failsOn2, "1 POLL BREAK 1 POLL POLL EDIT 1 POLL", "1 gap 3", 1},
+		"the gap of a dropped item":    {&queue{pageSize: 9, confirms: true}, items + cursor + failsOn2, "1 POLL BREAK 1 POLL POLL EDIT 1 POLL", "1 gap 3", 0},
 
 		"two bad bodies":               {&queue{pageSize: 1, bad: "[2] [3]"}, cursor, "4 POLL POLL" + pass(2), "[1] [4] gap", 0},
 		"ten bad responses":            {&queue{pageSize: 1, bad: "2 3 4 5 6 7 8 9 10 11", confirms: true}, items + cursor, "12 POLL POLL" + pass(10), "1 12 gap", 0},

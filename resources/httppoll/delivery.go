@@ -168,7 +168,7 @@ func (d *delivery) dropMessage(i pipeline.Item, key uint64, cause error) {
 	d.unflushed++
 	d.feed.Drop(metrics.DropExpression, cause, i.Since)
 	if d.watermark == nil { // a stop may discard the gap
-		d.store.backlog.add(queuedItem{key, d.feed.Position()}, false)
+		d.store.backlog.addFailed(queuedItem{key, d.feed.Position()}, !d.spec.Cursor.Extract.Empty())
 	}
 }
 

@@ -145,7 +145,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 	p := &poller{ctx: ctx, spec: s, store: &store{spec: s, runState: r.kind.Book.Page(c), held: c.Held}}
 	p.memory = footprint.NewReservation()
 	p.memory.Sink, p.memory.Host = nameSink(s, c.Spec)
-	p.store.sinkHash = shortHash(p.memory.Sink, s.Transform.String())
+	p.store.sinkHash = shortHash(p.memory.Sink, s.Transform.String()+s.Filter.String())
 	if err := p.store.load(r.kind.Book, c); err != nil {
 		return nil, err
 	}

@@ -170,6 +170,7 @@ func (r *round) request(w *paging.Pager) (*polling.Answer, error) {
 		return a, err
 	}
 	r.record.Stream, p.stream.Gap = streamRecord{}, nil
+	p.feed.SetHasPosition(true)
 	p.feed.SetReplays(true) // the next run finds out; see leftovers.go
 	return a, p.store.reportDiscarded()
 }

@@ -57,8 +57,9 @@ type spec struct {
 	EmitGaps     bool        `json:"emit_gaps"`
 	Notify       notice.Spec `json:"notify"`
 
-	writtenURL string // URL is its outline
-	requests   paging.Plan
+	writtenURL    string // URL is its outline
+	streamSubject string // a hash of the request without its credentials, so that a new token keeps a stream's position
+	requests      paging.Plan
 }
 
 // dedupeSpec configures how many delivered items are remembered, and for how long.

@@ -37,6 +37,7 @@ type store struct {
 	recordAt  uint64 // the position in the feed that record has reached
 	unsaved   bool   // record is to be written as soon as recordAt is settled
 	writtenAt time.Time
+	earlier   *record // settled and not yet written, while record is not settled; usually nil
 
 	window    *dedupeWindow
 	disowned  *dedupeWindow   // of another account, until reportDiscarded
@@ -46,7 +47,7 @@ type store struct {
 	backlog   backlog
 	leftovers leftovers
 
-	sinkHash     string // of the spec's sink and transform
+	sinkHash     string // of the spec's sink, transform and filter
 	isSinkStored bool   // acceptedName has sinkHash
 }
 
@@ -149,7 +150,14 @@ func (s *store) saveRecord(r record, refresh []uint64) error {
 }
 
 // setRecord replaces the record in memory with one that has passed all queued messages.
-func (s *store) setRecord(r record) { s.record, s.recordAt = r, s.feed.Position() }
+// The replaced one is still written if only it is settled, or a feed whose every response ends with a bad message would
+// never store its position.
+func (s *store) setRecord(r record) {
+	if s.unsaved && s.feed.IsSettled(s.recordAt) && !s.feed.IsSettled(s.feed.Position()) {
+		s.earlier = new(s.record)
+	}
+	s.record, s.recordAt = r, s.feed.Position()
+}
 
 // writeSettled adds the settled items and refresh to the dedupe window, and stores the changes. It stores an unsaved
 // record in the same write, unless the record has passed messages that are not settled.
@@ -167,14 +175,17 @@ func (s *store) writeSettled(ctx context.Context, refresh []uint64) error {
 	if s.backlog.sinkHasWorked && !s.isSinkStored {
 		changes, s.isSinkStored = append(changes, state.Change{Name: acceptedName, Value: []byte(s.sinkHash)}), true
 	}
-	withRecord := s.unsaved && s.recordAt <= settled
-	if withRecord {
-		value, err := scan.EncodeJSON(s.record)
+	due := s.earlier
+	if s.unsaved && s.recordAt <= settled {
+		due, s.unsaved = &s.record, false
+	}
+	if due != nil {
+		value, err := scan.EncodeJSON(due)
 		if err != nil {
 			return err
 		}
 		changes = append(changes, state.Change{Name: recordName, Value: value})
-		s.unsaved, s.writtenAt = false, time.Now()
+		s.earlier, s.writtenAt = nil, time.Now()
 	}
 	return s.writeChanges(ctx, changes)
 }

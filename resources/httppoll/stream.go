@@ -30,11 +30,12 @@ const saveInterval = time.Second
 // streamRecord is the stored state of a stream, beside record.EventID.
 type streamRecord struct {
 	Request string     `json:"request"` // see hashRequest
+	Subject string     `json:"subject"` // see spec.streamSubject; 0.7 stores none
 	Framing string     `json:"framing"`
 	IDs     stream.IDs `json:"ids,omitzero"`
 }
 
-// hashRequest identifies the stream that a spec requests. Edits of other fields keep the stream's position.
+// hashRequest identifies the request of a spec, with the credentials in it. Edits of other fields keep a stream's position.
 func (s *spec) hashRequest() string {
 	return shortHash(s.writtenURL, s.describeQuery(), s.Method, s.Body.text)
 }
@@ -64,7 +65,8 @@ func (s *spec) checkStream() error {
 // newStream returns the stream state of a run whose record is loaded.
 func (p *poller) newStream(c cluster.Claim) *stream.Stream {
 	old := p.store.record.Stream.Request
-	if old != "" && old != p.spec.hashRequest() {
+	p.spec.streamSubject = control.HashRequest(c.Spec, "url", "query", "method", "body")
+	if old != "" && old != p.spec.hashRequest() && p.store.record.Stream.Subject != p.spec.streamSubject {
 		p.store.record.Stream, p.store.record.EventID = streamRecord{}, ""
 	}
 	s := stream.New(&p.spec.Options, p.store.record.Stream.Framing)
@@ -124,6 +126,7 @@ func (c *connection) deliverEvents(events []stream.Event) error {
 	}
 	record := &c.out.record
 	record.EventID = c.stream.LastID
+	c.out.feed.SetHasPosition(record.EventID != "" || !c.spec.Cursor.Extract.Empty() || c.spec.Emit == emitItems)
 	for _, e := range events {
 		if err := c.queueEvent(e); err != nil {
 			if _, ok := errors.AsType[*polling.Trouble](err); !ok {
@@ -149,6 +152,7 @@ func (c *connection) open() error {
 	}
 	store.leftovers.reportLost(c.out.feed)
 	record.Stream.Request, record.Stream.Framing, record.progress = c.spec.hashRequest(), c.stream.Framing, progress{}
+	record.Stream.Subject = c.spec.streamSubject
 	c.out.watermark, c.out.endGap = &c.stream.Watermark, c.endGap
 	c.out.feed.ShowProblem(c.spec.checkStreamFields())
 	c.identifier, c.awaited = stream.NewIdentifier(&record.Stream.IDs, c.stream.LastID, !c.spec.Cursor.InvalidWhen.Empty())

@@ -293,6 +293,17 @@ func TestStreamPositionSurvivesRefusalsAndEdits(t *testing.T) {
 	rig.awaitOutput("1=1 2=2 gap-.*410.*")
 }
 
+// A new token keeps the last event's id, also in the query. Another topic doesn't.
+func TestStreamPositionSurvivesANewToken(t *testing.T) {
+	rig, s := newRig(t), serve(t, sendEvents("id: 1\ndata: 1\n\n"))
+	for _, c := range []struct{ secret, token, topic, want string }{{"a", "a", "a", ""}, {"b", "a", "a", "1"}, {"b", "b", "a", "1"}, {"b", "b", "b", ""}} {
+		fields := fmt.Sprintf(`, "secrets": {"k": %q}, "query": {"k": "${secret:k}", "token": %q, "topic": %q}`, c.secret, c.token, c.topic)
+		if err := pollOnce(rig.startPoller("a", s.spec(t, fields))); err != nil || s.lastRequest().Header.Get("Last-Event-ID") != c.want {
+			t.Errorf("%+v: got the error %v and the headers %v; want Last-Event-ID %q", c, err, s.lastRequest().Header, c.want)
+		}
+	}
+}
+
 func TestStreamPositionWaitsForTheSink(t *testing.T) {
 	rig, s, receiver := newRig(t), serve(t, sendEvents("id: 1\ndata: 1\n\n")), serve(t, status(http.StatusServiceUnavailable))
 	if err := pollOnce(rig.startPoller("a", s.spec(t, ""))); err != nil {

@@ -1,7 +1,6 @@
 package websocket
 
 import (
-	"context"
 	"net"
 	"net/http"
 	"sync"
@@ -9,8 +8,6 @@ import (
 	"time"
 
 	"github.com/gorilla/websocket"
-
-	"github.com/drm-cluster/drm/resources/internal/egress"
 )
 
 // This file has an in-memory network for tests that run in a testing/synctest bubble. A goroutine that waits for a real
@@ -87,24 +84,7 @@ func (memoryListener) Addr() net.Addr { return &net.TCPAddr{} }
 // serveInMemory is serveWebsocket for a synctest bubble. It returns the function that connects to the server.
 func serveInMemory(t *testing.T, f func(*websocket.Conn, *http.Request)) dialFunc {
 	t.Helper()
-	var running sync.WaitGroup
-	upgrade := upgradeHandler(t, f)
-	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		running.Add(1)
-		defer running.Done()
-		upgrade(w, r)
-	})}
-	listener := memoryListener{conns: make(chan net.Conn), closed: make(chan struct{})}
-	running.Go(func() { _ = server.Serve(listener) })
-	t.Cleanup(func() {
-		_ = server.Shutdown(context.Background()) // waits for all requests except upgraded ones
-		running.Wait()
-	})
-	return func(context.Context, egress.Network, string, string) (net.Conn, error) {
-		client, accepted := newMemoryConns(t)
-		listener.conns <- accepted
-		return client, nil
-	}
+	return serveHandlerInMemory(t, upgradeHandler(t, f))
 }
 
 // startInMemory is startWith for a synctest bubble. The resource connects through dial.

@@ -333,7 +333,10 @@ func TestAckAfterSinkKeepsOrder(t *testing.T) {
 	a := startAckTest(t, strings.Replace(ackAndPong, `"send"`, `"after": "sink", "send"`, 1)+`, "items": "data.in.list", "send_rate": "100/s"`)
 	a.sendUnanswered(`{"id":1,"in":{"list":[{}]}}`, `{"id":"items fails"}`, `{"id":2,"in":{"list":[]}}`)
 	a.nextRequest() <- 200
-	a.expectReplies("1", "2")
+	a.expectReplies("1")
+	a.sendUnanswered(`{"id":3,"in":{"list":[{}]}}`) // only this one shows that items works
+	a.nextRequest() <- 200
+	a.expectReplies("2", "3")
 }
 
 func TestNoAckForLostMessages(t *testing.T) {
