@@ -107,6 +107,7 @@
 //	status.go     retries, quarantine and status records
 //	trial.go      trying a failing resource on other nodes, and ailing nodes
 //	refusal.go    passing a resource on whose spec this node refuses
+//	buffer.go     what a planned stop grants a feed for its buffer
 //	stuck.go      reporting runners that don't stop
 //	gap.go        measuring downtime
 //	term.go       a term's leases and node key: joining and leaving

@@ -12,6 +12,7 @@
 //	                                     keys.go      parsing and listing keys
 //	                                     store.go     the Store interface, and reads in batches
 //	                                     same.go      whether two specs are the same
+//	                                     request.go   whether they request the same, apart from credentials
 //	                                     manager.go   what apply, Sync and a source do with a resource
 //	                                     change.go    their writes, in batches
 //	                                     origin.go    whether a resource was pruned and put back

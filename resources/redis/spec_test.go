@@ -40,7 +40,7 @@ func TestSpec(t *testing.T) {
 		`{"url": "redis://x", "mode": "list", "list": {"key": "k", "processing":"k"}}`: `list.processing is the same as list.key`,
 		`{"url": "redis://x", "channels": ["c"], "buffer": {"on_full": "block"}}`:      `set share_connection to false`,
 		`{"url": "redis://x", "channels": ["c"], "buffer": {"on_full": "disconnect"}}`: `which is for a websocket`,
-		`{"url": "redis://x", "channels": ["c"], "max_payload": "5MiB"}`:               `buffer.max_bytes has no room for one message`,
+		`{"url": "redis://x", "channels": ["c"], "buffer": {"max_bytes": "1KiB"}}`:     `buffer.max_bytes has no room for one message`,
 		`{"url": "redis://x", "channels": ["c"], "reconnect": {"initial": "1m"}}`:      `reconnect.initial is above reconnect.max`,
 		`{"url": "redis://x", "channels": ["c"], "filter": "dat > 1"}`:                 `filter is invalid: unknown name dat`,
 		`{"url": "redis://x", "channels": ["c"], "filter": "1 + 1"}`:                   `filter is invalid: expected bool`,

@@ -300,6 +300,7 @@ func TestResumeAfterURLFrom(t *testing.T) {
 			s := newStateFixture(t)
 			seen := make(chan string, 10)
 			hangUp := make(chan struct{}, 10)
+			defer close(hangUp) // also for the connection that follows a refused resume
 			var api, url, to string
 			url = serveWebsocket(t, func(conn *websocket.Conn, r *http.Request) {
 				seen <- r.URL.Path + r.Header.Get("X-Key")
@@ -337,7 +338,6 @@ func TestResumeAfterURLFrom(t *testing.T) {
 			hangUp <- struct{}{}
 			launch(t, setup{fields: fields, book: s.book, claim: s.claim("n2", cluster.ChangeHandOff, time.Now())})
 			expect("/resumek")
-			hangUp <- struct{}{}
 		})
 	}
 }

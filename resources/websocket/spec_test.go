@@ -45,7 +45,7 @@ func TestCheck(t *testing.T) {
 		`{` + url + `, "send_rate": "3/m", "ping": {"type": "message", "message": "x"}}`:          "leaves no room for other messages within send_rate",
 		`{` + url + `, "close_on_handover": 1006}`:                                                "must be 1000, 1001 or from 3000 to 4999",
 		`{` + url + `, "reconnect": {"initial": "5m"}}`:                                           "above reconnect.max",
-		`{` + url + `, "max_message_size": "8MiB"}`:                                               "raise it, or lower max_message_size",
+		`{` + url + `, "buffer": {"max_bytes": "512KiB"}}`:                                        "raise it, or lower max_message_size",
 		`{` + url + `, "tls": {"cert_file": "/x"}}`:                                               "both cert_file and key_file",
 		`{` + url + `, "sink": {"type": "kafka"}}`:                                                `sink.type is "kafka"; known types are event, file, http, nats, receive, redis, stdout`,
 		`{` + url + `, "sink": {"type": "http"}}`:                                                 "sink.url is missing",

@@ -24,7 +24,7 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "Messages dropped at the end of a run lie within the next run's gap.", broken: "the gap begins at the end",
-		edits: []edit{{"resources/internal/sink/buffer.go", "completeUntil = b.lostSince", "_ = b.lostSince"}},
+		edits: []edit{{"resources/internal/sink/stop.go", "times.Earlier(*completeUntil, left.Since)", "*completeUntil"}},
 		in:    "resources/internal/sink", test: "TestUnflushedMessagesAreReportedAsAGap", output: `complete until`,
 	},
 	{
@@ -52,7 +52,7 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "A delayed gap is delivered before its run ends.", broken: "closing forgets a gap that waits",
-		edits: []edit{{"resources/internal/sink/buffer.go", "	b.startDelivery()\n	b.closed = true", "	b.closed = true"}},
+		edits: []edit{{"resources/internal/sink/stop.go", "	b.startDelivery()\n	b.closed = true", "	b.closed = true"}},
 		in:    "resources/internal/sink", test: "TestWaitingGapIsDeliveredAtTheEnd", output: `after the end the sink has \[\]`,
 	},
 	{
@@ -177,7 +177,7 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "A stop counts no accepted message as lost.", broken: "a partly accepted batch is lost whole",
-		edits: []edit{{"resources/internal/sink/delivery.go", "outside-d.accepted", "outside"}},
+		edits: []edit{{"resources/internal/sink/leftover.go", "int(d.heldCount)-d.accepted", "int(d.heldCount)"}},
 		in:    "resources/internal/sink", test: "TestStopInTheMiddleOfABatch", output: `want 7 and 3`,
 	},
 	{
