@@ -10,7 +10,8 @@ import (
 )
 
 // Cron calls f once for each scheduled time, in one of the processes that call Cron with the same name. due is the
-// scheduled time, in the schedule's time zone. Cron does not need [Node.Run].
+// scheduled time, in the schedule's time zone. Cron does not need [Node.Run]. Beside it, call Cron in a goroutine: Run
+// waits for a run in progress.
 //
 // schedule has one of these forms:
 //

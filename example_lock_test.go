@@ -45,4 +45,33 @@ func ExampleNode_Cron() {
 	}
 }
 
+// A service that has handlers too calls Cron in a goroutine.
+func ExampleNode_Cron_besideRun() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	node, err := drm.Open(ctx, drm.Options{FinishTimeout: 10 * time.Minute})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer node.Close()
+	node.HandleFunc("tenant", serveTenant)
+	go func() {
+		err := node.Cron(ctx, "reindex", "@hourly", func(ctx context.Context, due time.Time) error {
+			return rebuildIndex(ctx)
+		})
+		if err != nil {
+			log.Print(err)
+			stop()
+		}
+	}()
+	if err := node.Run(ctx); err != nil { // returns after a run in progress has ended
+		log.Print(err)
+	}
+}
+
+func serveTenant(ctx context.Context, _ *drm.Resource) error {
+	<-ctx.Done()
+	return nil
+}
+
 func rebuildIndex(ctx context.Context) error { return ctx.Err() }

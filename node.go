@@ -44,8 +44,9 @@ func Open(ctx context.Context, o Options) (*Node, error) {
 func (n *Node) ID() string { return n.core().ID() }
 
 // Run joins the cluster and runs this process's share of the resources until ctx ends. It then hands them over to other
-// processes, within Options.DrainTimeout, and returns nil. Run continues through an outage of etcd. It returns an error
-// if no handler is registered, or if another live process has this node's ID. Call it once.
+// processes, within Options.DrainTimeout, waits for the runs of [Node.Cron] that are in progress, within
+// Options.FinishTimeout, and returns nil. Run continues through an outage of etcd. It returns an error if no handler is
+// registered, or if another live process has this node's ID. Call it once.
 func (n *Node) Run(ctx context.Context) error {
 	err := n.core().Run(ctx)
 	if errors.Is(err, cluster.ErrDuplicate) {

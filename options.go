@@ -70,7 +70,8 @@ type Options struct {
 	// Handlers that remain after it still have StopTimeout to return, but can no longer Save.
 	DrainTimeout time.Duration
 	// FinishTimeout is how long a run of Cron may continue after the context of Cron has ended, so that a deploy doesn't
-	// interrupt it. By default the run is cancelled immediately. Losing the lock, and Close, cancel it regardless.
+	// interrupt it. Run waits as long for it. By default the run is cancelled immediately. Losing the lock, and Close,
+	// cancel it regardless.
 	FinishTimeout time.Duration
 
 	// Log receives the node's log lines; default: slog.Default(). Its handler is called from a separate goroutine, so a

@@ -238,3 +238,41 @@ func TestFrozenStandbyDoesNotDelayRuns(t *testing.T) {
 		}
 	})
 }
+
+// A process with handlers calls Cron in a goroutine, and exits once Run has returned.
+func TestRunWaitsForTheRunsOfCron(t *testing.T) {
+	for name, c := range map[string]struct {
+		finish, deployAt time.Duration
+		cronGoesOn       bool          // Cron has another context than Run
+		took             time.Duration // the deploy
+		want             string
+	}{
+		"finished":         {time.Hour, 61 * time.Minute, false, 9 * time.Minute, "[no_process] [], 01:00 succeeded"},
+		"another context":  {time.Hour, 61 * time.Minute, true, 9 * time.Minute, "[no_process] [], 01:00 succeeded"},
+		"beyond the limit": {5 * time.Minute, 61 * time.Minute, true, 5 * time.Minute, "[failed no_process] [], 01:00 interrupted"},
+		"without a limit":  {0, 61 * time.Minute, false, 0, "[failed no_process] [], 01:00 interrupted"},
+		"between two runs": {time.Hour, 80 * time.Minute, true, 0, "[no_process] [], 01:00 succeeded"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			drmtest.Run(t, func(t *testing.T, cluster *drmtest.Cluster) {
+				n := cluster.StartWith(drm.Options{FinishTimeout: c.finish, Log: slog.New(slog.DiscardHandler)}, func(n *drm.Node) {
+					n.HandleFunc("tenant", func(ctx context.Context, _ *drm.Resource) error { return work(ctx, time.Hour) })
+				})
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				go func() { _ = n.Cron(ctx, "x", "@hourly", workFor(10*time.Minute)) }() // it fails when the node is closed
+				time.Sleep(c.deployAt)
+				if !c.cronGoesOn {
+					cancel()
+				}
+				began := time.Now()
+				n.Drain()
+				if took := time.Since(began).Round(time.Minute); took != c.took {
+					t.Errorf("want a shutdown of %v, got %v", c.took, took)
+				}
+				time.Sleep(time.Minute)
+				expectSchedule(t, cluster.Start("operator", nil), "troubled "+c.want)
+			})
+		})
+	}
+}

@@ -12,11 +12,12 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node/crash"
 	"github.com/drm-cluster/drm/internal/node/logs"
+	"github.com/drm-cluster/drm/internal/node/schedule"
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Run joins the cluster and runs resources until ctx ends, then hands them over and returns nil. It returns an error if
-// another live process has this node's ID. Call it once.
+// Run joins the cluster and runs resources until ctx ends, then hands them over, waits for scheduled runs within
+// FinishTimeout, and returns nil. It returns an error if another live process has this node's ID. Call it once.
 func (n *Node) Run(ctx context.Context) error {
 	if len(n.runners) == 0 {
 		return errors.New("run node: it has no handler; call Handle first, or kinds.Add")
@@ -51,7 +52,12 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.extension.Close != nil {
 		defer n.extension.Close()
 	}
-	return n.runWithServices(ctx, loop, n.services(pending))
+	finishing, cancel := schedule.ExtendContext(ctx, n.cfg.FinishTimeout)
+	defer cancel(nil)
+	if err = n.runWithServices(ctx, loop, n.services(pending)); ctx.Err() != nil {
+		n.schedules.AwaitRuns(finishing, n.closed) // the program is about to close the node, or to exit
+	}
+	return err
 }
 
 // newLoop creates the node's event loop. The loop's events also go to the given observers.

@@ -27,6 +27,8 @@ type Group struct {
 	locking   limit.Slots // for a turn, from the request of its lock until it is recorded
 	recording limit.Slots // for the updates under a lock
 
+	turns sync.Map // by *Job with a turn: a channel that is closed once the turn is recorded and its lock is released
+
 	rechecks, lockPolls pollPace
 	cordonsDenied       sync.Once // logs that the role doesn't cover cordons
 }
@@ -38,6 +40,17 @@ func NewGroup(store control.Backend, ttl time.Duration) *Group {
 		waiting: limit.NewSlots(maxConcurrent), locking: limit.NewSlots(maxConcurrent), recording: limit.NewSlots(maxConcurrent),
 		rechecks:  pollPace{shortest: recheckInterval, spacing: 100 * time.Millisecond},
 		lockPolls: pollPace{shortest: lockPollInterval, spacing: 20 * time.Millisecond},
+	}
+}
+
+// AwaitRuns waits until the runs that are in progress have ended, ctx ends, or abort is closed.
+func (g *Group) AwaitRuns(ctx context.Context, abort <-chan struct{}) {
+	for _, ended := range g.turns.Range {
+		select {
+		case <-ended.(chan struct{}):
+		case <-ctx.Done():
+		case <-abort:
+		}
 	}
 }
 

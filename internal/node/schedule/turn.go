@@ -28,8 +28,10 @@ var errShutdown = fmt.Errorf("%w: Options.FinishTimeout has passed", context.Can
 // compete queues for the lock and takes a turn. It leaves the queue when ctx ends, or when the record changes after
 // revision rev, which usually means that another process has begun the run.
 func (j *Job) compete(ctx context.Context, rev int64) error {
-	locked, cancel := j.extendContext(ctx)
+	locked, cancel := ExtendContext(ctx, j.FinishTimeout)
 	defer cancel(nil)
+	ended := make(chan struct{})
+	defer func() { close(ended); j.Group.turns.Delete(j) }()
 	var queueing sync.WaitGroup
 	left := false
 	queued, dequeue := context.WithCancel(ctx)
@@ -47,6 +49,7 @@ func (j *Job) compete(ctx context.Context, rev int64) error {
 			if queueing.Wait(); left {
 				return nil
 			}
+			j.Group.turns.Store(j, ended)
 			return j.takeTurn(ctx, run, epoch, release)
 		})
 	}
@@ -69,14 +72,14 @@ func (j *Job) releaseWhenQueued(ctx context.Context, release func()) {
 	}
 }
 
-// extendContext returns a context that ends FinishTimeout after ctx.
-func (j *Job) extendContext(ctx context.Context) (context.Context, context.CancelCauseFunc) {
-	if j.FinishTimeout <= 0 {
+// ExtendContext returns a context that ends finishTimeout after ctx.
+func ExtendContext(ctx context.Context, finishTimeout time.Duration) (context.Context, context.CancelCauseFunc) {
+	if finishTimeout <= 0 {
 		return context.WithCancelCause(ctx)
 	}
 	extended, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
-		_ = times.Sleep(extended, j.FinishTimeout) // it ends early only if extended has ended
+		_ = times.Sleep(extended, finishTimeout) // it ends early only if extended has ended
 		cancel(errShutdown)
 	})
 	return extended, func(cause error) { stop(); cancel(cause) }
