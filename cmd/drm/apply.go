@@ -32,7 +32,7 @@ func newApply(p process) *cobra.Command {
 			"All files are validated first, then the changes are written, then resources are pruned. An invalid\n" +
 			"file, a conflict with another writer, or a prune above --max-removal stops the command before its\n" +
 			"first write, with exit code 1. A resource paused with drm pause stays paused.",
-		Example: "  drm apply -f specs/ --prune --dry-run\n  drm apply -f specs/ --prune --max-removal 0.5 --wait 2m",
+		Example: "  drm apply -f specs/ --prune --dry-run\n  drm apply -f specs/ --prune --wait 2m",
 		Args: func(cmd *cobra.Command, args []string) error {
 			// The value of --wait is optional, so pflag leaves that of "--wait 2m" among the arguments.
 			if f := cmd.Flags(); len(args) > 0 && f.Changed("wait") && f.Set("wait", args[0]) == nil {
@@ -67,7 +67,7 @@ func newApply(p process) *cobra.Command {
 	f.StringArrayVarP(&a.files, "file", "f", nil, "spec file or directory, or - for standard input; may be repeated")
 	f.BoolVar(&a.dryRun, "dry-run", false, "validate and print the changes without writing them")
 	f.BoolVar(&a.Prune, "prune", false, "remove the resources of this --owner that are no longer in the files")
-	f.Float64Var(&a.MaxRemoval, "max-removal", 1, "maximum fraction of the owner's resources to prune; if unset, prompts on a terminal above 0.5")
+	f.Float64Var(&a.MaxRemoval, "max-removal", control.DefaultMaxRemoval, "maximum fraction of the owner's resources to prune; if unset, a terminal prompts for more")
 	f.BoolVar(&a.Force, "force", false, "overwrite and adopt resources that another writer has created or changed")
 	f.StringVar(&a.Owner, "owner", "apply", "name of this set of files, if several sets are applied to one cluster")
 	f.Var((*listFlag)(&a.reader.CustomKinds), "custom-kinds", "directory names to treat as kinds even if no node runs them yet")
@@ -115,15 +115,21 @@ func (a *applyCommand) readAndApply() error {
 
 // run plans the changes, writes them unless this is a dry run, prints them, and waits as --wait specifies.
 func (a *applyCommand) run(ctx context.Context, wanted []control.Wanted) (err error) {
-	a.plan, err = a.control.PlanApply(ctx, wanted, a.ApplyOptions)
+	tty, closeTTY := a.openPrompt()
+	defer closeTTY()
+	options := a.ApplyOptions
+	if tty != nil {
+		options.MaxRemoval = 1 // confirmPrune applies the limit
+	}
+	a.plan, err = a.control.PlanApply(ctx, wanted, options)
 	for _, w := range wanted {
 		for _, warning := range specfile.ListWarnings(w.Key, w.Spec) {
 			a.plan.Warnings = append(a.plan.Warnings, w.Key.String()+": "+warning)
 		}
 	}
 	a.warn(a.plan.Warnings...)
-	if err == nil {
-		err = a.confirmPrune(ctx)
+	if err == nil && control.ExceedsMaxRemoval(a.plan.Removals, a.plan.Owned, a.MaxRemoval) {
+		err = a.confirmPrune(ctx, tty)
 	}
 	a.validated = err == nil
 	if !a.validated {
@@ -143,20 +149,22 @@ func (a *applyCommand) run(ctx context.Context, wanted []control.Wanted) (err er
 	return a.control.AwaitApplied(ctx, a.plan, a.wait)
 }
 
-// confirmPrune prompts for confirmation if more than half of the owner's resources would be removed. It does not prompt
-// in a dry run, with --max-removal, or without a terminal.
-func (a *applyCommand) confirmPrune(ctx context.Context) error {
-	if a.dryRun || a.hasMaxRemoval || !control.ExceedsMaxRemoval(a.plan.Removals, a.plan.Owned, 0.5) {
-		return nil
+// openPrompt returns the terminal on which a prune above the default limit can be confirmed. It returns nil in a dry
+// run, with --max-removal, or without a terminal.
+func (a *applyCommand) openPrompt() (tty *os.File, closeTTY func()) {
+	if !a.Prune || a.dryRun || a.hasMaxRemoval {
+		return nil, func() {}
 	}
-	tty := terminal.File(a.stdin)
+	tty = terminal.File(a.stdin)
 	if tty == nil && slices.Contains(a.files, "-") && terminal.File(a.stderr) != nil {
 		tty, _ = os.Open("/dev/tty") // nil without a controlling terminal
-		defer tty.Close()
+		return tty, func() { _ = tty.Close() }
 	}
-	if tty == nil {
-		return nil
-	}
+	return tty, func() {}
+}
+
+// confirmPrune lists the removals of the plan, and returns an error unless the user confirms them on tty.
+func (a *applyCommand) confirmPrune(ctx context.Context, tty *os.File) error {
 	for _, c := range a.plan.Changes {
 		if c.Action == control.Removed {
 			fmt.Fprintln(a.stderr, " ", terminal.Sanitize(c.String()))

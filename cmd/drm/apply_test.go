@@ -260,3 +260,17 @@ func TestApplyInBatches(t *testing.T) {
 	d.expectRun(feedDocuments(feedSpec, ids...)+large, exitOK, "132 added", "apply", "-f", "-")
 	d.expectRun(feedDocuments(feedSpec, ids[:66]...), exitOK, "66 removed, 66 unchanged", "apply", "-f", "-", "--prune", "--max-removal", "0.5")
 }
+
+// A truncated file is still valid, and a pipeline has nobody to ask.
+func TestApplyWithoutATerminalPrunesAtMostHalf(t *testing.T) {
+	t.Parallel()
+	d := newTestCLI(t)
+	d.expectRun(feedDocuments(feedSpec, "a", "b", "c", "d", "e", "f"), exitOK, "6 added", "apply", "-f", "-")
+	truncated := feedDocuments(feedSpec, "a", "b", "new")
+	d.expectRun(truncated, exitError, "remove 4 of 6", "apply", "-f", "-", "--prune", "--dry-run")
+	d.expectRun(truncated, exitError, "remove 4 of 6", "apply", "-f", "-", "--prune")
+	d.expectValue("resources/websocket/f", feedSpec)
+	d.expectValue("resources/websocket/new", "")
+	d.expectRun(feedDocuments(feedSpec, "a", "b", "c"), exitOK, "3 removed", "apply", "-f", "-", "--prune")
+	d.expectRun(feedDocuments(feedSpec, "a"), exitOK, "2 removed", "apply", "-f", "-", "--prune", "--max-removal", "1")
+}

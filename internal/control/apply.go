@@ -266,7 +266,7 @@ func (p *planner) planPrune(ctx context.Context, wanted []cluster.Key) error {
 	}
 	if ExceedsMaxRemoval(p.Removals, p.Owned, p.MaxRemoval) {
 		errs = append(errs, fmt.Errorf("the prune would remove %d of %d resources, more than --max-removal %g allows; "+
-			"list them with --dry-run --max-removal 1", p.Removals, p.Owned, p.MaxRemoval))
+			"list them with --dry-run --max-removal 1, and raise the limit if they should go", p.Removals, p.Owned, p.MaxRemoval))
 	}
 	return errors.Join(errs...)
 }

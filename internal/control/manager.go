@@ -131,6 +131,10 @@ func (m Manager) decideUnlisted(key cluster.Key, s Stored) Decision {
 	return d
 }
 
+// DefaultMaxRemoval is the fraction of its resources that a Manager may remove at one time. A list that lacks more is
+// more often truncated, or the result of a failed query, than right.
+const DefaultMaxRemoval = 0.5
+
 // ExceedsMaxRemoval reports whether removals is more than the fraction limit of the resources owned before the change.
 func ExceedsMaxRemoval(removals, owned int, limit float64) bool {
 	return owned > 0 && float64(min(removals, owned))/float64(owned) > limit
