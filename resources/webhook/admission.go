@@ -118,7 +118,7 @@ func (a *admission) connsWanted(l *lane) int {
 func (a *admission) admitUpTo(l *lane, conns int, now time.Time) (admitted []*delivery, wake time.Time) {
 	a.shortage = noShortage
 	a.pacer.wasIdle = a.pacer.wasIdle || len(l.active)+len(l.due) == 0 && !l.canDequeue()
-	hasHostLimit := !a.spec.HostLimit.isUnlimited()
+	hasHostLimit := !a.spec.HostLimit.IsUnlimited()
 	for l.canActivate() && len(l.active) < l.concurrency {
 		allowedAt, blocked := a.pacer.nextAllowedAt(now, len(l.active))
 		switch {

@@ -81,16 +81,16 @@ type spec struct {
 	ConnectTimeout cluster.Duration `json:"connect_timeout" min:"100ms" max:"5m"`
 	Concurrency    int              `json:"concurrency" min:"1" max:"100"` // the most requests in flight
 
-	Retry      retrySpec      `json:"retry"`
-	RateLimit  rateSpec       `json:"rate_limit"`
-	HostLimit  hostSpec       `json:"host_limit"`
-	Breaker    breakerSpec    `json:"breaker"`
-	Disable    disableSpec    `json:"disable"`
-	DeadLetter deadLetterSpec `json:"dead_letter"`
-	Notify     notice.Spec    `json:"notify"`
+	Retry      retrySpec            `json:"retry"`
+	RateLimit  rateSpec             `json:"rate_limit"`
+	HostLimit  pacing.HostLimitSpec `json:"host_limit"`
+	Breaker    breakerSpec          `json:"breaker"`
+	Disable    disableSpec          `json:"disable"`
+	DeadLetter deadLetterSpec       `json:"dead_letter"`
+	Notify     notice.Spec          `json:"notify"`
 
 	Network          egress.Network `json:"network"`
-	MaxPayload       specs.Size     `json:"max_payload" min:"1B" max:"16MiB"`
+	MaxPayload       specs.Size     `json:"max_payload" min:"1B" max:"16MiB"`      // 0 if it is omitted, for no limit
 	LogResponseBytes int            `json:"log_response_bytes" min:"0" max:"2048"` // stored of each response
 }
 
@@ -169,7 +169,6 @@ func defaultSpec() spec {
 		Breaker:          breakerSpec{Failures: 10, OpenFor: cluster.Duration(30 * time.Second)},
 		Disable:          disableSpec{FailingFor: cluster.Duration(120 * time.Hour), On410: true},
 		DeadLetter:       deadLetterSpec{Retention: cluster.Duration(168 * time.Hour), Max: 10_000},
-		MaxPayload:       256 << 10,
 		LogResponseBytes: 2048,
 	}
 }
@@ -269,16 +268,6 @@ func (s *spec) checkProbe() (err error) {
 	}
 	return s.CheckURL(&s.Network, "probe.url", strings.ReplaceAll(s.Probe.URL, "{id}", "id"))
 }
-
-// hostSpec is the host_limit field, which limits the requests of all webhooks to one receiver.
-type hostSpec struct {
-	// identifies the receiver; default: host and port of the url
-	Group       string     `json:"group"`
-	Rate        specs.Rate `json:"rate"`                            // for the whole cluster; zero for no limit
-	Concurrency int        `json:"concurrency" min:"0" max:"10000"` // for each node; 0 for no limit
-}
-
-func (h hostSpec) isUnlimited() bool { return h.Rate == specs.Rate{} && h.Concurrency == 0 }
 
 // exprEnv holds the variables that the expressions of a spec can use.
 type exprEnv struct {

@@ -47,7 +47,7 @@ func (s *spec) buildRequest(e events.Event, hidden *secrets.Set) (m httpclient.M
 	switch {
 	case err != nil:
 		return m, fmt.Errorf("build payload: %w", err)
-	case len(m.Body) > int(s.MaxPayload):
+	case s.MaxPayload > 0 && len(m.Body) > int(s.MaxPayload):
 		return m, fmt.Errorf("build payload: the body has %d bytes; max_payload allows %d", len(m.Body), s.MaxPayload)
 	case s.Target.Headers.Has("Content-Type"):
 		m.Header.Del("Content-Type")

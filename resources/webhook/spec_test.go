@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/testing/spectest"
 	"github.com/drm-cluster/drm/resources/internal/natslog"
 )
@@ -343,6 +344,20 @@ func TestDocsShowTheDefaults(t *testing.T) {
 	for _, name := range []string{headerAttempt, headerTrace, headerDirective, headerOrigin} {
 		if !strings.Contains(string(reference), "`"+strings.ToLower(name)) {
 			t.Errorf("the reference of deliveries has no %s", name)
+		}
+	}
+}
+
+// The publisher and the stream have accepted the event. A format may enlarge it, and NATS allows up to 64 MiB.
+func TestNoEventIsTooLargeByDefault(t *testing.T) {
+	for _, payload := range []string{payloadStandard, payloadRaw, payloadEvent} {
+		s, err := parseSpec([]byte(`{"url": "https://a.example", "topics": ["a"], "payload": "` + payload + `"}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		e := events.Event{Topic: "a", ID: "e", ContentType: "application/octet-stream", Data: make([]byte, 17<<20)}
+		if m, err := s.buildRequest(e, nil); err != nil || len(m.Body) < len(e.Data) {
+			t.Errorf("%s: want a body of at least %d bytes, got %d and %v", payload, len(e.Data), len(m.Body), err)
 		}
 	}
 }

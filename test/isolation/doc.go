@@ -12,9 +12,6 @@
 //   - Each delivers all its messages.
 //   - None waits for a neighbour's timeout. In virtual time, the judge measures that. With real processes it times
 //     nothing: the neighbours' timeouts are longer than the test waits, except that of a refresh.
-//   - The exception is a poll with the default host_limit on its neighbours' host. It may wait while each of them keeps
-//     a slot once (scenario.findSlotTime), and must say so. Those scenarios are played again with a raised limit, and
-//     without that exception.
 //   - A server that is slow but parallel gets all the requests at once that the specs allow.
 //   - No event reaches an account whose spec doesn't select it (selection.go).
 //

@@ -49,7 +49,7 @@ func TestVirtualTime(t *testing.T) {
 // sample names the scenarios that real processes always play.
 var sample = []string{
 	"hanging_request-webhooks-same_host", "hanging_login-webhooks-same_host", "hanging_greeting-websockets-same_host",
-	"hanging_request-streams-same_host", "hanging_sink-redis-same_host", "refusing_sink-exports-raised_limit",
+	"hanging_request-streams-same_host", "hanging_sink-redis-same_host", "refusing_sink-exports-same_host",
 	"throttled-polls-same_host",
 }
 

@@ -14,15 +14,12 @@ var (
 	sequenceNumber = regexp.MustCompile(`"seq":"?(\d+)`)
 	// restartError matches the errors that a restart of the provider causes.
 	restartError = regexp.MustCompile(`503|closed|EOF|reset by peer|broken pipe`)
-	// queuedWarning matches the warning of a healthy poll that waits for host_limit.
-	queuedWarning = regexp.MustCompile(`resource=` + healthy + `.* state=behind .*raise host_limit`)
 )
 
 // judge records what the healthy accounts deliver, and reads what the node says of them.
 type judge struct {
 	hasRestarted, hasSlowSink bool
-	mayQueue                  bool // healthy polls may say that they wait for host_limit
-	logRead                   int  // bytes
+	logRead                   int // bytes
 
 	mu       sync.Mutex
 	received map[string]map[int]bool // by healthy account: the numbers of its messages
@@ -68,8 +65,7 @@ func (j *judge) findFalseFailure(log string) string {
 	log = log[j.logRead : strings.LastIndexByte(log, '\n')+1]
 	j.logRead += len(log)
 	for line := range strings.Lines(log) {
-		isTrue := j.hasRestarted && restartError.MatchString(line) || j.hasSlowSink && strings.Contains(line, "the sink is slow") ||
-			j.mayQueue && queuedWarning.MatchString(line)
+		isTrue := j.hasRestarted && restartError.MatchString(line) || j.hasSlowSink && strings.Contains(line, "the sink is slow")
 		if strings.Contains(line, "resource="+healthy) && !isTrue {
 			return line
 		}

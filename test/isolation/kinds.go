@@ -15,8 +15,6 @@ const (
 	period        = 2 * time.Second
 	eventTopic    = "events"
 	redisPassword = "mock-password"
-	// defaultSlots is the default of host_limit.concurrency, and raisedSlots a value that has a slot for every poll.
-	defaultSlots, raisedSlots = 2, 1000
 )
 
 // kind describes how the accounts of one sort of resource are specified.
@@ -70,14 +68,10 @@ var (
 
 // newPoll returns the spec of a poll whose responses have about the given size.
 func (s *stage) newPoll(at *site, id string, size int) provider.Spec {
-	spec := addFields(at.provider.Site.NewAccount(id, "http", fmt.Sprintf("/poll/%s?size=%d", id, size), 1), provider.Spec{
+	return addFields(at.provider.Site.NewAccount(id, "http", fmt.Sprintf("/poll/%s?size=%d", id, size), 1), provider.Spec{
 		"interval": period.String(), "jitter": 0, "timeout": s.timeout.String(),
 		"backoff": provider.Spec{"max": "2s"}, "transform": "{seq: data.seq}", "sink": s.newSink(at, id),
 	})
-	if s.hostConcurrency > 0 {
-		spec["host_limit"] = provider.Spec{"concurrency": s.hostConcurrency}
-	}
-	return spec
 }
 
 func (s *stage) newSink(at *site, id string) provider.Spec {

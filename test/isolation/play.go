@@ -31,9 +31,6 @@ func (s *stage) playTrouble(sc scenario) {
 		sc.respond(w, r)
 		return true
 	}
-	if sc.raisesLimit {
-		s.hostConcurrency = raisedSlots
-	}
 	own, n := s.startSite(0), healthyAccounts
 	other, limit := own, maxDelay+sc.excuse
 	if !sc.sameHost {
@@ -53,15 +50,6 @@ func (s *stage) playTrouble(sc scenario) {
 	wait.Until(s.t, "the neighbours are in trouble", func() bool {
 		return troubled.Load() >= 3 || sc.edit != nil && other.provider.ReadCounts().Attempts[provider.Handshakes] >= before+n
 	})
-	if slotTime := sc.findSlotTime(s.timeout); slotTime > 0 {
-		queued := limit + time.Duration(10*n)*slotTime/defaultSlots
-		s.judgeQueue(own, queued)
-		// Retries of requests get only half of the slots, so the delay ends. Those of logins may take all.
-		s.mayQueue = sc.service == provider.Tokens
-		if s.mayQueue {
-			limit = queued
-		}
-	}
 	s.judgeWork("the neighbours' start", 1, limit)
 	s.addAccounts(healthy, 1, own, nil)
 	s.judgeWork("a new account during the neighbours' first attempts", 1, limit)
@@ -80,17 +68,6 @@ func (s *stage) playTrouble(sc scenario) {
 	})
 	own.provider.SetDown(false)
 	s.judgeWork("a restart of the provider", 2, limit)
-}
-
-// judgeQueue judges the delay that the manual states for polls with the default host_limit. They wait behind one
-// request of each neighbour, for at most limit, and say so. A new account is the last in that queue.
-func (s *stage) judgeQueue(own *site, limit time.Duration) {
-	s.mayQueue = true
-	s.addAccounts(healthy, 1, own, nil)
-	s.judgeWork("the queue behind the neighbours' first requests", 1, limit)
-	if s.isVirtual && !queuedWarning.MatchString(s.readLog()) {
-		s.t.Fatal("want a healthy poll to warn that it waits for host_limit, got no such warning")
-	}
 }
 
 // playOverloadedHost runs healthy accounts beside neighbours whose own provider stalls, and is slow afterwards. The
@@ -121,7 +98,7 @@ func (s *stage) playSlowService(slow provider.Service, latency time.Duration, n 
 		}
 		return false
 	}
-	s.hasSlowSink, s.hostConcurrency = slow == provider.Sink, raisedSlots
+	s.hasSlowSink = slow == provider.Sink
 	for range 100 {
 		s.offerMessage()
 	}

@@ -34,8 +34,6 @@ type stage struct {
 	redis    *redistest.Server // nil for other kinds
 	accounts int               // created so far
 	events   int               // published so far
-	// hostConcurrency is host_limit.concurrency of the polls, or 0 for the default. Set it before the first account.
-	hostConcurrency int
 	// treat is called for each request, and reports whether it has responded. Set it before the first account.
 	treat func(service provider.Service, id string, w http.ResponseWriter, r *http.Request) bool
 }

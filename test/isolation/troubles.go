@@ -71,41 +71,16 @@ type scenario struct {
 	*trouble
 	kind     *kind
 	sameHost bool
-	// raisesLimit means that polls set host_limit.concurrency as the manual advises. Otherwise they have the default.
-	raisesLimit bool
-}
-
-// findSlotTime returns how long a neighbour's poll keeps a slot of host_limit that the healthy polls need, given its
-// timeout. It returns 0 if they need not wait for the neighbours.
-func (s scenario) findSlotTime(timeout time.Duration) time.Duration {
-	switch {
-	case !s.sameHost || s.raisesLimit || s.kind != polls && s.kind != exports:
-		return 0
-	case s.name == "hanging_request" || s.name == "hanging_body":
-		return timeout
-	case s.name == "hanging_login":
-		return time.Second
-	case s.service == provider.Sink && s.kind == exports: // the response waits for memory
-		return 5 * time.Second
-	}
-	return 0
 }
 
 func (s scenario) String() string {
-	if s.raisesLimit {
-		return s.name + "-" + s.kind.name + "-raised_limit"
-	}
 	return s.name + "-" + s.kind.name + map[bool]string{true: "-same_host", false: "-other_host"}[s.sameHost]
 }
 
 func listScenarios() (all []scenario) {
 	for _, t := range troubles {
 		for _, k := range t.kinds {
-			sameHost := scenario{trouble: t, kind: k, sameHost: true}
-			all = append(all, sameHost, scenario{trouble: t, kind: k})
-			if sameHost.findSlotTime(time.Minute) > 0 {
-				all = append(all, scenario{trouble: t, kind: k, sameHost: true, raisesLimit: true})
-			}
+			all = append(all, scenario{trouble: t, kind: k, sameHost: true}, scenario{trouble: t, kind: k})
 		}
 	}
 	return all

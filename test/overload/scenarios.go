@@ -39,8 +39,7 @@ var (
 	}}
 	polls = &kind{"polls", "http_poll", provider.Handshakes, false, true, func(s *stage, id string) provider.Spec {
 		return addFields(s.provider.Site.NewAccount(id, "http", "/poll/"+id, s.edition), provider.Spec{
-			"interval": "1h", "splay": false, "timeout": s.findTimeout(), "host_limit": provider.Spec{"concurrency": accounts},
-			"backoff": provider.Spec{"max": "2s", "multiplier": 1},
+			"interval": "1h", "splay": false, "timeout": s.findTimeout(), "backoff": provider.Spec{"max": "2s", "multiplier": 1},
 		})
 	}}
 	redisStreams = &kind{"redis", "redis", provider.Handshakes, true, false, func(s *stage, id string) provider.Spec {

@@ -11,13 +11,23 @@ import (
 	"github.com/drm-cluster/drm/metrics"
 )
 
+// HostLimitSpec is the field host_limit, which limits the requests to one host. By default it limits nothing.
+type HostLimitSpec struct {
+	Group       string     `json:"group"`                           // shares the limit; default: host and port of the url
+	Rate        specs.Rate `json:"rate"`                            // of the cluster; zero for no limit
+	Concurrency int        `json:"concurrency" min:"0" max:"10000"` // of each node; 0 for no limit
+}
+
+// IsUnlimited reports whether s has neither a rate nor a concurrency.
+func (s HostLimitSpec) IsUnlimited() bool { return s.Rate == specs.Rate{} && s.Concurrency == 0 }
+
 // HostLimit is the host_limit of a poll, a source or a webhook.
 //
 //   - Resources share a limit if they have the same group and the same values. So a strict limit of one resource
 //     doesn't hold up the others of its host.
 //   - Limits with different values don't add up: together, the resources of a group stay within the highest.
 //   - Webhooks count separately from polls and sources, unless they name the same group and have the same values. A
-//     host usually serves the two from different quotas, and polls have a concurrency that nobody has asked for.
+//     host usually serves the two from different quotas.
 type HostLimit struct {
 	Group       string     // as named in the spec, or ""
 	Host        string     // the group if Group is ""

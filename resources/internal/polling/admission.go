@@ -91,6 +91,9 @@ func (l *Loop) describeHostLimit() pacing.HostLimit {
 
 // acquireHost waits for host_limit, and sets x.releaseHost. It reports StateBehind if the wait is long.
 func (x *exchange) acquireHost(ctx context.Context) error {
+	if x.spec.HostLimit.IsUnlimited() {
+		return nil
+	}
 	defer func(began time.Time) { x.queueTime += time.Since(began) }(time.Now())
 	defer times.CallAfter(behindThreshold*time.Duration(x.spec.Interval), func() {
 		if x.condition.Err == nil && !x.isStreaming() {

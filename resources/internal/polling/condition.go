@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -36,11 +37,14 @@ func (l *Loop) checkPollDuration(took time.Duration) cluster.Condition {
 
 // hostLimitCondition returns the StateBehind condition for polls that host_limit delays.
 func (l *Loop) hostLimitCondition() cluster.Condition {
-	limits := fmt.Sprintf("concurrency is %d", l.spec.HostLimit.Concurrency)
-	if rate := l.spec.HostLimit.Rate; rate != (specs.Rate{}) {
-		limits += fmt.Sprintf(", rate %d in %s", rate.N, rate.Per)
+	var limits []string
+	if n := l.spec.HostLimit.Concurrency; n > 0 {
+		limits = append(limits, fmt.Sprintf("concurrency is %d", n))
 	}
-	return l.behindCondition(fmt.Sprintf("they are queued for the host %s; raise host_limit (%s), or interval", l.group, limits))
+	if rate := l.spec.HostLimit.Rate; rate != (specs.Rate{}) {
+		limits = append(limits, fmt.Sprintf("rate is %d in %s", rate.N, rate.Per))
+	}
+	return l.behindCondition(fmt.Sprintf("they are queued for the host %s; raise host_limit (%s), or interval", l.group, strings.Join(limits, ", ")))
 }
 
 // behindCondition returns a StateBehind condition with the given reason.

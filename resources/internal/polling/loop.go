@@ -1,6 +1,7 @@
 package polling
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/drm-cluster/drm/internal/specs/secrets"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/relink"
 	"github.com/drm-cluster/drm/resources/internal/stream"
@@ -28,7 +30,7 @@ type Loop struct {
 	poster     *httpclient.Poster
 	secrets    *secrets.Set
 	rules      relink.Rules
-	group      string // the host_limit group
+	group      string // of host_limit: as named, or the host and port
 	schedule   *schedule
 	nextPollAt time.Time
 	triggers   triggers
@@ -54,8 +56,8 @@ type Outcome struct {
 func (s *Set) Loop(ctx context.Context, spec *Spec, c cluster.Claim, last Last, events *stream.Stream) *Loop {
 	now := time.Now()
 	l := &Loop{
-		set: s, ctx: ctx, claim: c, spec: spec, group: spec.hostGroupName(), schedule: newSchedule(spec, c, now), condition: cluster.Condition{State: control.StateReady},
-		stream: events,
+		set: s, ctx: ctx, claim: c, spec: spec, schedule: newSchedule(spec, c, now), condition: cluster.Condition{State: control.StateReady},
+		stream: events, group: cmp.Or(spec.HostLimit.Group, httpx.HostOf(spec.URL)),
 		poster: s.o.Clients.Open(&httpclient.Target{Endpoint: spec.Endpoint}, spec.Network, 0),
 	}
 	l.connector = pipeline.Connector{Kind: &s.kind, Key: c.Key, Reporter: (*reporter)(l), Backoff: events.Reconnect.Pauses(l.schedule.failures)}

@@ -90,7 +90,7 @@ func TestIntervalEdited(t *testing.T) {
 func TestPollsThatFallBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		set := NewSet(Options{Clients: httpclient.NewClients(nil), Budgets: pacing.NewBudgets(func() int { return 1 }, metrics.Meter{})})
-		spec := decodeSpec(t, "https://api.example.com:443/", `, "interval": "2s", "jitter": 0`)
+		spec := decodeSpec(t, "https://api.example.com:443/", `, "interval": "2s", "jitter": 0, "host_limit": {"concurrency": 2}`)
 		var takes atomic.Int64 // the duration of a response
 		var running sync.WaitGroup
 		hold := func(ctx context.Context, c cluster.Claim) {
@@ -202,7 +202,7 @@ func TestWaitsForTheRate(t *testing.T) {
 			t.Fatal(err)
 		}
 		x.releaseHost()
-		if wantText := "raise host_limit (concurrency is 2, rate 1 in 1m0s)"; last.Err == nil || !strings.Contains(last.Err.Error(), wantText) {
+		if wantText := "raise host_limit (rate is 1 in 1m0s)"; last.Err == nil || !strings.Contains(last.Err.Error(), wantText) {
 			t.Errorf("%v; want %s", last.Err, wantText)
 		}
 	})

@@ -8,8 +8,8 @@
 //   - A resource's poll times depend only on its name and the clock. Thousands of resources with the same interval are
 //     spread over it, whichever nodes hold them. Polls that are overdue after a failover are made within seconds, also
 //     spread out.
-//   - A Loop has one request in flight at a time. A node sends at most host_limit.concurrency concurrent requests to a
-//     host, and the cluster stays within host_limit.rate. Poll times that pass meanwhile are skipped, not made up for.
+//   - A Loop has one request in flight at a time. It stays within host_limit, if the spec has one. Poll times that pass
+//     meanwhile are skipped, not made up for.
 //   - Requests take turns at each server (limit.Window), and timeout begins with the turn.
 //   - A streaming response releases its host slot, and is reconnected like any connection (pipeline.Connector).
 //   - A delay that the server requests with Retry-After, X-RateLimit-Reset or X-Poll-Interval is honored, up to
@@ -21,7 +21,6 @@
 package polling
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -33,7 +32,6 @@ import (
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/pacing"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
@@ -89,11 +87,11 @@ type Spec struct {
 	Timeout     cluster.Duration `json:"timeout" min:"100ms" max:"1h"`
 	Conditional bool             `json:"conditional"` // send back ETag and Last-Modified
 	// do not poll while the last response is fresh
-	RespectCacheControl bool             `json:"respect_cache_control"`
-	RetryAfterMax       cluster.Duration `json:"retry_after_max" min:"0s" max:"8760h"`
-	SuccessStatus       []specs.Statuses `json:"success_status"`
-	MaxBody             specs.Size       `json:"max_body" min:"1B" max:"256MiB"` // decompressed
-	HostLimit           hostLimitSpec    `json:"host_limit"`
+	RespectCacheControl bool                 `json:"respect_cache_control"`
+	RetryAfterMax       cluster.Duration     `json:"retry_after_max" min:"0s" max:"8760h"`
+	SuccessStatus       []specs.Statuses     `json:"success_status"`
+	MaxBody             specs.Size           `json:"max_body" min:"1B" max:"256MiB"` // decompressed
+	HostLimit           pacing.HostLimitSpec `json:"host_limit"`
 }
 
 // backoffSpec configures the delay after consecutive failures. The delay starts at the shorter of the interval and Max,
@@ -101,15 +99,6 @@ type Spec struct {
 type backoffSpec struct {
 	Multiplier float64          `json:"multiplier"`
 	Max        cluster.Duration `json:"max" min:"100ms" max:"8760h"`
-}
-
-// hostLimitSpec is the "host_limit" field, which limits the requests to one host.
-type hostLimitSpec struct {
-	// shares the limit; empty means the host and port of url
-	Group string `json:"group"`
-	// requests of the whole cluster; empty means unlimited
-	Rate        specs.Rate `json:"rate"`
-	Concurrency int        `json:"concurrency" min:"1" max:"10000"` // concurrent requests per node
 }
 
 // Defaults returns the defaults of the fields that a spec omits.
@@ -126,7 +115,6 @@ func Defaults() Spec {
 		RetryAfterMax: cluster.Duration(24 * time.Hour),
 		SuccessStatus: specs.StatusesOf("2xx"),
 		MaxBody:       10 << 20,
-		HostLimit:     hostLimitSpec{Concurrency: 2},
 	}
 }
 
@@ -141,9 +129,4 @@ func (s *Spec) Check() error {
 		specs.WrongIf(s.Backoff.Multiplier < 1 || s.Backoff.Multiplier > 100, "backoff.multiplier", "is out of range; it must be from 1 to 100"),
 		specs.WrongIf(len(s.SuccessStatus) == 0, "success_status", `is empty; list the statuses to accept, such as ["2xx"]`),
 	)
-}
-
-// hostGroupName returns the group under which host_limit applies.
-func (s *Spec) hostGroupName() string {
-	return cmp.Or(s.HostLimit.Group, httpx.HostOf(s.URL))
 }

@@ -205,7 +205,7 @@ func TestCheck(t *testing.T) {
 		`"url": "` + site + `", "jitter": 1.5`:                                       "from 0 to 1",
 		`"url": "` + site + `", "backoff": {"multiplier": 0.5}`:                      "from 1 to 100",
 		`"url": "` + site + `", "success_status": []`:                                "success_status",
-		`"url": "` + site + `", "host_limit": {"concurrency": 0}`:                    "from 1 to 10000",
+		`"url": "` + site + `", "host_limit": {"concurrency": -1}`:                   "from 0 to 10000",
 		`"url": "` + site + `", "signing": {}`:                                       "not a known field",
 		`"url": "` + site + `", "network": {"proxy": "http://p:1", "ports": [0, 1]}`: "ports",
 	} {
