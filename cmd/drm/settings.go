@@ -20,7 +20,7 @@ import (
 
 const (
 	defaultListen = dev.DefaultListen
-	// defaultBacklog is half of trim/topics' default max_events, so that one topic's backlog leaves room for the others.
+	// defaultBacklog is an eighth of the event log's default budget, so that one topic's backlog leaves room for the others.
 	defaultBacklog = 50_000
 
 	reportFDFlag = "guard"

@@ -12,6 +12,10 @@ import (
 // its id.
 const Overhead = 300
 
+// MaxIndexed is how many events fit into the index of a node with 256 MiB, as the shipped sidecar has. At 200 bytes
+// each, they take a third of its memory. etcd's default quota would hold ten times as many small events.
+const MaxIndexed = 400_000
+
 // Stored is a stored event without its content.
 type Stored struct {
 	Path string // of its key

@@ -283,9 +283,9 @@ func (t *topic) insert(e *entry) {
 // minDeletedEntries is the number of deleted entries from which a topic is compacted.
 const minDeletedEntries = 8
 
-// compact removes the deleted entries once they are at least half of all. It also frees the room of a past burst.
+// compact removes the deleted entries once they are at least a quarter of all. It also frees the room of a past burst.
 func (t *topic) compact() {
-	if t.numDeleted < minDeletedEntries || 2*t.numDeleted < len(t.entries) {
+	if t.numDeleted < minDeletedEntries || 4*t.numDeleted < len(t.entries) {
 		return
 	}
 	t.recordGaps()
@@ -333,7 +333,11 @@ func listedOf(r cluster.Record) (l Listed, ok bool) {
 		return Listed{}, false
 	}
 	id := idOfKey(name, r.Created, r.Rev)
-	return Listed{Topic: topic, ID: id, At: events.Position{Rev: r.Rev, Name: topic + "/" + id}, Path: r.Path}, true
+	at := events.Position{Rev: r.Rev, Name: strings.TrimPrefix(r.Path, Root)} // the index then has the text only once
+	if id != name {
+		at.Name = topic + "/" + id
+	}
+	return Listed{Topic: topic, ID: id, At: at, Path: r.Path}, true
 }
 
 // FromRecord decodes the event in a record below Root.
@@ -409,13 +413,11 @@ func (l *Log) markDeleted(t *topic, e *entry, rev int64) {
 
 // applyListing makes the index match a complete listing at revision rev.
 func (l *Log) applyListing(listed []cluster.Record, rev int64) {
-	exists := make(map[string]bool, len(listed))
-	for _, r := range listed {
-		exists[r.Path] = true
-	}
+	comparePath := func(r cluster.Record, path string) int { return strings.Compare(r.Path, path) }
+	slices.SortFunc(listed, func(a, b cluster.Record) int { return comparePath(a, b.Path) }) // a repeated listing repeats pages
 	for _, t := range l.topics {
 		for path, e := range t.byPath {
-			if !exists[path] {
+			if _, exists := slices.BinarySearchFunc(listed, path, comparePath); !exists {
 				l.markDeleted(t, e, rev)
 			}
 		}

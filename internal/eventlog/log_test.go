@@ -260,3 +260,27 @@ func TestInventoryCountsEachEvent(t *testing.T) {
 		t.Errorf("want %d events from a/e000002, got %d", n-1, len(got))
 	}
 }
+
+// The shipped sidecar has nine tenths of 256 MiB. The log is at its budget, and trim has been replacing its events.
+func TestAFullIndexFitsTheSidecar(t *testing.T) {
+	const most = (256 << 20) / 10 * 9 / 2
+	measureHeap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	path := func(rev int64) string { return fmt.Sprintf("%sorders/evt_%026d", Root, rev) }
+	before, l := measureHeap(), Open(nil, Options{})
+	for rev := int64(1); rev < 2*MaxIndexed; rev++ {
+		records := []cluster.Record{{Path: path(rev), Rev: rev, Created: rev}, {Path: path(rev - MaxIndexed), Rev: rev, Deleted: true}}
+		l.applyBatch(cluster.Batch{Rev: rev, Records: records})
+		if rev%(MaxIndexed/8) != MaxIndexed/8-1 || rev < MaxIndexed {
+			continue
+		}
+		if size := measureHeap() - before; size > most {
+			t.Fatalf("want an index of at most %d MiB, got %d MiB after %d events", most>>20, size>>20, rev)
+		}
+	}
+	runtime.KeepAlive(l)
+}

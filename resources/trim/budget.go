@@ -50,7 +50,7 @@ const (
 // newBudget returns the budget of a log that has logBytes. Bytes have a limit only while etcd is short of space, and
 // thus never if etcd reports no quota.
 func newBudget(s *spec, space lease.Space, logBytes int64) amount {
-	budget := amount{inBytes: math.MaxInt64, inEvents: int64(s.MaxEvents)}
+	budget := amount{inBytes: math.MaxInt64, inEvents: s.findMaxEvents()}
 	if _, shortfall := judgeSpace(space); shortfall > 0 {
 		budget[inBytes] = max(logBytes-shortfall, findMinBytes(space))
 	}
@@ -194,6 +194,26 @@ func findFullTopics(topics map[string]*usage, u unit, limit int64) (names []stri
 	share := findBacklogShare(topics, u, max(c.room-c.needed, c.room/minRoomDivisor))
 	for name, t := range topics {
 		if t.sumNeeded(u) > share && t.isBehind(u) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// maxOvergrowth is how far the log may outgrow the default budget until trim's next round. Without a limit, a minute of
+// publishing could add a million events, which is all the memory of a sidecar.
+const maxOvergrowth = eventlog.MaxIndexed / 8
+
+// findOvergrownTopics returns the largest topics of a log that is too long for the nodes' index, whoever needs their
+// events. With max_events, the user has sized the nodes.
+func findOvergrownTopics(topics map[string]*usage, s *spec) (names []string) {
+	if s.MaxEvents > 0 {
+		return nil
+	}
+	count := func(t *usage) int64 { return t.sumSpare(inEvents) + t.sumNeeded(inEvents) }
+	share := findShare(topics, eventlog.MaxIndexed+maxOvergrowth, count)
+	for name, t := range topics {
+		if count(t) > share {
 			names = append(names, name)
 		}
 	}

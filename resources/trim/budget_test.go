@@ -9,8 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/eventlog"
+	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/metrics"
 )
@@ -353,4 +355,43 @@ func TestSuccessiveFloodsStayBounded(t *testing.T) {
 	if total > 2*limit {
 		t.Errorf("want at most %d events, got %d", 2*limit, total)
 	}
+}
+
+// Earlier releases stored their default of 100,000 events in the spec, which a pause rewrites.
+func TestOnlyTheUsersMaxEventsDeletesAnUndeliveredEventThatFits(t *testing.T) {
+	const backlog = 100_010
+	r := newRig(t)
+	r.publish("delivered", 0, 10)
+	r.subscribe("down", "down", `,"failing_since":"2026-01-01T00:00:00Z"`)
+	r.publish("down", 0, backlog)
+	for _, spec := range []string{
+		string(Default()),
+		`{"retention":"24h","max_retention":"168h","max_events":100000}`,
+		`{"max_events": 100000, "max_retention": "168h", "paused": false, "retention": "24h"}`,
+	} {
+		h := r.hold(spec)
+		r.advance(0, h)
+		r.advance(recentAge, h)
+		r.expectTrimmed(map[string]int{metrics.TrimPassed: 10}) // old delivered events don't get the larger budget
+	}
+	r.expectTopics(map[string]int{"down": backlog})
+	r.advance(0, r.hold(`{"max_events":100000}`))
+	r.expectTrimmed(map[string]int{metrics.TrimPassed: 10, metrics.TrimMaxEvents: 10})
+}
+
+// A flood for a dead subscriber would otherwise grow without a limit between two rounds.
+func TestLargestTopicClosesWhenTheIndexIsFull(t *testing.T) {
+	if long.Race() {
+		t.Skip("450,000 events take minutes with the race detector")
+	}
+	r := newRig(t)
+	r.subscribe("down", "flood", disabled)
+	r.publish("small", 0, 10)
+	g, _ := r.newGate(0, r.publish("flood", 0, eventlog.MaxIndexed+maxOvergrowth))
+	r.awaitFull(g, "flood", true)
+	if err := g.Full(r.ctx, "small"); err != nil {
+		t.Errorf("want the small topic open, got %v", err)
+	}
+	r.put(cluster.ResourcePath(Key), `{"max_events":1000000}`)
+	r.awaitFull(g, "flood", false)
 }

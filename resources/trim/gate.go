@@ -21,7 +21,8 @@ const minReadInterval = time.Second
 // Gate applies backpressure to the publishers of a node. It closes
 //
 //   - the largest topics with which no working webhook keeps up, while the log can't be trimmed to its budget; for
-//     max_events, only once that has lasted for a round of trim (see overflow),
+//     the number of events, only once that has lasted for a round of trim (see overflow),
+//   - the largest topics at once, while the log has outgrown the nodes' index (see findOvergrownTopics),
 //   - a topic whose active webhooks are all more than maxBacklog events behind, and
 //   - large topics when etcd fills up, and all topics when only its reserve is left.
 //
@@ -40,14 +41,14 @@ type Gate struct {
 	overflow  overflow
 }
 
-// overflow measures for how long backlogs have exceeded max_events. That limit applies in trim's rounds, so a burst
-// that is delivered before the next one needs no backpressure. It is safe for concurrent use.
+// overflow measures for how long backlogs have exceeded the budget in events. That limit applies in trim's rounds, so a
+// burst that is delivered before the next one needs no backpressure. It is safe for concurrent use.
 type overflow struct {
 	mu              sync.Mutex
 	beganAt, seenAt time.Time // zero while there is no overflow
 }
 
-// record notes whether backlogs exceed max_events now, and reports whether their topics must close. An overflow ends
+// record notes whether backlogs exceed the budget now, and reports whether their topics must close. An overflow ends
 // only after a whole round without one, so that a lasting flood gets no second start.
 func (o *overflow) record(isExceeded bool, s *spec, now time.Time) (mustClose bool) {
 	o.mu.Lock()
@@ -93,7 +94,7 @@ func (g *Gate) findSlack() eventlog.Slack {
 	return eventlog.Slack{
 		Age:     time.Duration(min(max(l.spec.Retention, l.spec.Every), l.spec.MaxRetention)) / 2,
 		Backlog: cmp.Or(int64(g.maxBacklog), math.MaxInt64) / 4,
-		Events:  int64(l.spec.MaxEvents) / 2 / minRoomDivisor,
+		Events:  l.spec.findMaxDelivered() / 2 / minRoomDivisor,
 		Bytes:   findMinBytes(l.space) / 2 / minRoomDivisor,
 	}
 }
@@ -121,7 +122,7 @@ func (g *Gate) judgeTopic(ctx context.Context, topic string, isUrgent bool) erro
 	if unmeasured > 0 && shortfall > 0 {
 		g.sizes.getValue(ctx, false)
 	}
-	isShort := numEvents > int64(l.spec.MaxEvents) || shortfall > 0
+	isShort := numEvents > l.spec.findMaxEvents() || shortfall > 0
 	if !isShort {
 		g.overflow.record(false, l.spec, time.Now())
 	}
@@ -170,8 +171,12 @@ func (g *Gate) judgeTopics(context.Context, verdicts) verdicts {
 		}
 		topics[topic] = &t
 	}
-	topics = omitDelivered(topics) // delivered events close no topic: they are soon old
-	remedies := [numUnits]string{inBytes: "etcd's --quota-backend-bytes", inEvents: "max_events of trim/topics"}
+	for _, topic := range findOvergrownTopics(topics, l.spec) {
+		full[topic] = fmt.Errorf("the nodes' index of the event log is full, and topic %s is among the largest; "+
+			"retry after the next round of trim/topics, or raise its max_events, if the nodes have the memory", topic)
+	}
+	topics = omitDelivered(topics) // delivered events otherwise close no topic: they are soon old
+	remedies := [numUnits]string{inBytes: "etcd's --quota-backend-bytes", inEvents: "max_events of trim/topics, if the nodes have the memory"}
 	for u := range numUnits {
 		names := findFullTopics(topics, u, budget[u])
 		if u == inEvents && !g.overflow.record(len(names) > 0, l.spec, time.Now()) {

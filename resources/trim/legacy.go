@@ -3,6 +3,7 @@ package trim
 import (
 	"context"
 	"encoding/json"
+	"reflect"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/resources/internal/natslog"
@@ -20,4 +21,13 @@ func (t *trimmer) warnOfUnrecordedConsumer(ctx context.Context, k cluster.Key) e
 			"consumer", natslog.ConsumerFor(k.Kind, k.ID), "hint", "unless another cluster uses it, delete it with: nats consumer rm")
 	}
 	return err
+}
+
+// isOldDefault reports whether raw is the spec with which releases up to 0.7 create the resource, so that no user has
+// chosen its max_events. A pause adds a member, and may reorder the others.
+func isOldDefault(raw []byte) bool {
+	var members map[string]any
+	_ = json.Unmarshal(raw, &members) // parseSpec reports the error
+	delete(members, "paused")
+	return reflect.DeepEqual(members, map[string]any{"retention": "24h", "max_retention": "168h", "max_events": 100_000.0})
 }

@@ -51,12 +51,13 @@ type deletionList struct {
 
 // pass chooses events to delete, from the node's index of the log and one snapshot of the webhooks' positions.
 type pass struct {
-	index     eventlog.Inventory
-	consumers *consumers
-	limit     int // of the chosen events
-	budget    amount
-	space     lease.Space
-	shortfall int64 // see judgeSpace
+	index           eventlog.Inventory
+	consumers       *consumers
+	limit           int // of the chosen events
+	budget          amount
+	deliveredBudget amount // delivered events go when the log exceeds it
+	space           lease.Space
+	shortfall       int64 // see judgeSpace
 
 	// Events up to these revisions are older than max_retention, retention and recentAge.
 	maxRetentionRev, retentionRev, recentRev int64
@@ -137,7 +138,7 @@ func (p *pass) chooseOldEvents() {
 		}
 	}
 	p.takeCandidates(expired, expiredSize)
-	p.takeCandidates(old, amount{inBytes: total[inBytes] - findMinBytes(p.space), inEvents: total[inEvents] - p.budget[inEvents]})
+	p.takeCandidates(old, amount{inBytes: total[inBytes] - findMinBytes(p.space), inEvents: total[inEvents] - p.deliveredBudget[inEvents]})
 	payers := oldOfLarge
 	if isLargeTopic(p.space, smallBytes) {
 		payers = old
@@ -148,7 +149,7 @@ func (p *pass) chooseOldEvents() {
 // chooseRecentEvents chooses the recent delivered events that the largest topics pay in one unit.
 func (p *pass) chooseRecentEvents(u unit) {
 	var cut amount
-	if cut[u] = planRecentCut(p.topics, u, p.budget[u]); cut[u] == 0 {
+	if cut[u] = planRecentCut(p.topics, u, p.deliveredBudget[u]); cut[u] == 0 {
 		return
 	}
 	recent := eventlog.NewWindow(p.limit, compareCandidates)
@@ -230,7 +231,8 @@ func (t *trimmer) runPass(ctx context.Context) (more bool, err error) {
 		p.shortfall = t.updateBudget(ctx, total[inBytes])
 	}
 	p.budget, p.space = t.budget, t.space
-	if !total.exceeds(p.budget) && total[inBytes] <= findMinBytes(p.space) && p.shortfall == 0 && !t.hasOverdue && p.retentionRev <= t.trimmedRev {
+	p.deliveredBudget = amount{inBytes: t.budget[inBytes], inEvents: t.spec.findMaxDelivered()}
+	if !total.exceeds(p.deliveredBudget) && total[inBytes] <= findMinBytes(p.space) && p.shortfall == 0 && !t.hasOverdue && p.retentionRev <= t.trimmedRev {
 		t.isContinued = false
 		return false, nil
 	}

@@ -10,7 +10,8 @@
 // The pass and each node's Gate, which refuses publishers, share one budget (budget.go). The package guarantees:
 //
 //   - An event that a webhook has not consumed, or that its ledger refers to, is retained until it is older than
-//     max_retention, or its topic is among the largest of a log beyond its budget. Each such loss is reported.
+//     max_retention, or its topic is among the largest of a log beyond its budget: the space in etcd and in the nodes'
+//     index, or a max_events that the spec sets. Each such loss is reported.
 //   - The budget takes no event that a Gate has admitted from a working webhook, unless another webhook of the topic
 //     keeps up.
 //   - An event's age is the time that holders of this resource have measured on monotonic clocks since it was stored.
@@ -23,6 +24,7 @@
 package trim
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -333,7 +335,7 @@ type spec struct {
 
 	Retention    cluster.Duration `json:"retention" min:"0s" max:"168h"`     // of an event that every webhook has consumed
 	MaxRetention cluster.Duration `json:"max_retention" min:"1s" max:"168h"` // of any event
-	MaxEvents    int              `json:"max_events" min:"1" max:"10000000"` // in all topics together
+	MaxEvents    int64            `json:"max_events" min:"1" max:"10000000"` // in all topics together; 0 if it is omitted
 	// how long the keys of a removed resource are retained
 	Grace cluster.Duration `json:"grace" min:"0s" max:"168h"`
 	Every cluster.Duration `json:"every" min:"1s" max:"1h"` // the interval between rounds
@@ -343,7 +345,6 @@ func defaultSpec() spec {
 	return spec{
 		Retention:    cluster.Duration(24 * time.Hour),
 		MaxRetention: cluster.Duration(eventlog.MaxRetention),
-		MaxEvents:    100_000,
 		Grace:        cluster.Duration(eventlog.Grace),
 		Every:        cluster.Duration(time.Minute),
 	}
@@ -352,18 +353,31 @@ func defaultSpec() spec {
 // Default returns the spec with which the resource is created. It lists the fields that operators are likely to change.
 func Default() []byte {
 	d := defaultSpec()
-	return fmt.Appendf(nil, `{"retention":"%gh","max_retention":"%gh","max_events":%d}`,
-		time.Duration(d.Retention).Hours(), time.Duration(d.MaxRetention).Hours(), d.MaxEvents)
+	return fmt.Appendf(nil, `{"retention":"%gh","max_retention":"%gh"}`, time.Duration(d.Retention).Hours(), time.Duration(d.MaxRetention).Hours())
 }
 
 // parseSpec decodes a spec strictly, applies the defaults and validates it.
 func parseSpec(raw []byte) (*spec, error) {
 	s := defaultSpec()
-	return &s, specs.Decode(raw, &s, func() error {
+	err := specs.Decode(raw, &s, func() error {
 		return specs.WrongIf(s.Retention > s.MaxRetention, "retention",
 			fmt.Sprintf("is more than max_retention, which is %v", time.Duration(s.MaxRetention)))
 	})
+	if isOldDefault(raw) {
+		s.MaxEvents = 0
+	}
+	return &s, err
 }
+
+// findMaxEvents returns the number of events that the log's budget has.
+func (s *spec) findMaxEvents() int64 { return cmp.Or(s.MaxEvents, eventlog.MaxIndexed) }
+
+// defaultMaxDelivered is the length of the log from which delivered events go. They are kept only for a replay, which
+// isn't worth a full index in each node's memory.
+const defaultMaxDelivered = 100_000
+
+// findMaxDelivered returns the part of findMaxEvents that applies to delivered events.
+func (s *spec) findMaxDelivered() int64 { return cmp.Or(s.MaxEvents, defaultMaxDelivered) }
 
 // ageIndex gives a lower bound for the age of events, without a wall clock. It accumulates the time for which this
 // resource has been held, across holders, and records markers of the store's revision at points of that time. Every
