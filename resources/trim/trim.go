@@ -335,7 +335,7 @@ type spec struct {
 
 	Retention    cluster.Duration `json:"retention" min:"0s" max:"168h"`     // of an event that every webhook has consumed
 	MaxRetention cluster.Duration `json:"max_retention" min:"1s" max:"168h"` // of any event
-	MaxEvents    int64            `json:"max_events" min:"1" max:"10000000"` // in all topics together; 0 if it is omitted
+	MaxEvents    int64            `json:"max_events" min:"0" max:"10000000"` // in all topics together; see findMaxEvents for 0
 	// how long the keys of a removed resource are retained
 	Grace cluster.Duration `json:"grace" min:"0s" max:"168h"`
 	Every cluster.Duration `json:"every" min:"1s" max:"1h"` // the interval between rounds

@@ -152,7 +152,7 @@ func TestBadSpecs(t *testing.T) {
 	for spec, wantText := range map[string]string{
 		`{"retention":"200h"}`:                       "retention",
 		`{"retention":"2h","max_retention":"1h"}`:    "more than max_retention",
-		`{"max_events":0}`:                           "max_events",
+		`{"max_events":-1}`:                          "max_events",
 		`{"every":"1ms"}`:                            "every",
 		`{"grace":"-1s"}`:                            "grace",
 		`{"retension":"1h"}`:                         `did you mean "retention"`,

@@ -90,7 +90,7 @@ type spec struct {
 	Notify     notice.Spec          `json:"notify"`
 
 	Network          egress.Network `json:"network"`
-	MaxPayload       specs.Size     `json:"max_payload" min:"1B" max:"16MiB"`      // 0 if it is omitted, for no limit
+	MaxPayload       specs.Size     `json:"max_payload" min:"0B" max:"16MiB"`      // 0 for no limit
 	LogResponseBytes int            `json:"log_response_bytes" min:"0" max:"2048"` // stored of each response
 }
 

@@ -85,7 +85,7 @@ func TestSpecOfRequest(t *testing.T) {
 		`{` + url + `, "network": {"proxy": "socks5://x"}}`:                                              `network.proxy has the scheme "socks5"`,
 		`{` + url + `, "network": {"proxy": "http://x", "deny_cidrs": ["10.0.0.0/8"]}}`:                  "remove one of them",
 		`{` + url + `, "tls": {"key_file": "x"}}`:                                                        "tls needs both",
-		`{` + url + `, "max_payload": "0B"}`:                                                             "max_payload is out of range",
+		`{` + url + `, "max_payload": "17MiB"}`:                                                          "max_payload is out of range",
 		`{` + url + `, "start": "yesterday"}`:                                                            `start is "yesterday"; it must be "now" or "oldest"`,
 		`{` + url + `, "validate": "yes"}`:                                                               `it must be "none" or "options"`,
 	})

@@ -9,7 +9,7 @@ var eventsMutants = []mutant{
 	},
 	{
 		rule: "A compaction loses nothing: the keys are listed again.", broken: "events deleted meanwhile stay in the index",
-		edits: []edit{{"internal/eventlog/log.go", "			if !exists[path] {", "			if path == \"\" {"}},
+		edits: []edit{{"internal/eventlog/log.go", "comparePath); !exists {", "comparePath); !exists && path == \"\" {"}},
 		in:    "internal/eventlog", test: "TestACompactionLosesNothing", output: `want a gap at`,
 	},
 	{
