@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/notice"
@@ -78,7 +79,7 @@ type specEnv struct {
 
 // readSpec decodes and validates a spec.
 func (r *Runner) readSpec(raw []byte) (*spec, error) {
-	s := spec{Spec: polling.Defaults(), Format: formatJSON, MaxRemoval: 0.5, Recheck: cluster.Duration(time.Hour)}
+	s := spec{Spec: polling.Defaults(), Format: formatJSON, MaxRemoval: control.DefaultMaxRemoval, Recheck: cluster.Duration(time.Hour)}
 	s.Pagination = paging.Spec[pageEnv]{Type: paging.None}
 	kinds := r.o.Kinds
 	if r.o.Others != nil {

@@ -168,7 +168,7 @@ func (s *stage) applySpecs(feeds []*feed) {
 	for _, f := range feeds {
 		documents = append(documents, encodeJSON(object{"kind": f.source.kind, "id": f.id, "spec": f.spec}))
 	}
-	apply := exec.CommandContext(newTimeoutContext(s.t), s.fleet.Program, "apply", "-f", "-", "--prune", "--wait=0",
+	apply := exec.CommandContext(newTimeoutContext(s.t), s.fleet.Program, "apply", "-f", "-", "--prune", "--max-removal=1", "--wait=0",
 		"--endpoints="+strings.Join(s.etcd.Endpoints(), ","), "--prefix="+s.fleet.Prefix)
 	apply.Stdin = strings.NewReader("---\n" + strings.Join(documents, "\n---\n"))
 	if output, err := apply.CombinedOutput(); err != nil {

@@ -93,7 +93,7 @@ func addPoll(s *stage, f *feed, handler http.HandlerFunc) {
 	s.web.Handle("/"+f.id, handler)
 	f.set(object{
 		"url": "http://" + s.web.address + "/" + f.id, "emit": "items", "items": "data.items", "id": "data.n", "timeout": "5m",
-		"interval": "200ms", "min_interval": "100ms", "backoff": object{"max": "300ms"}, "host_limit": object{"group": f.id},
+		"interval": "200ms", "min_interval": "100ms", "backoff": object{"max": "300ms"},
 	})
 }
 

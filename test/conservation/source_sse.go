@@ -59,6 +59,5 @@ func addEventStream(s *stage, f *feed, makeID func(message, journalState) string
 	})
 	f.set(object{
 		"url": "http://" + s.web.address + "/" + f.id, "stream": "sse", "timeout": "1h", "reconnect": quickReconnect,
-		"host_limit": object{"group": f.id},
 	})
 }
