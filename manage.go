@@ -49,11 +49,8 @@ func (n *Node) Put(ctx context.Context, kind, id string, spec any) error {
 func CheckID(id string) error { return cluster.CheckID(id) }
 
 // Sync makes the resources of a kind exactly those in specs, which maps IDs to specs as [Node.Put] takes them. It
-// creates and updates resources in batches, and then removes all others of the kind, whoever created them. Sync works
-// without Run.
-//
-// A failed query yields a short list, so Sync writes nothing and returns an error if specs lacks more than half of the
-// kind's resources. To remove that many, or the last one, call [Node.Remove].
+// creates and updates resources in batches, and then removes all others of the kind, whoever created them. An empty map
+// removes them all, so don't call Sync if reading your list has failed. Sync works without Run.
 //
 // A resource that Sync has removed keeps its saved values for ten minutes, and gets them back if it is put again with
 // the same spec. [Node.Remove] deletes them at once.
@@ -73,7 +70,7 @@ func (n *Node) Sync(ctx context.Context, kind string, specs map[string]any) erro
 		}
 		encoded[id] = text
 	}
-	if err := n.core().Control().Sync(ctx, kind, encoded, control.DefaultMaxRemoval); err != nil {
+	if err := n.core().Control().Sync(ctx, kind, encoded); err != nil {
 		return fmt.Errorf("sync %s: %w", kind, err)
 	}
 	return nil

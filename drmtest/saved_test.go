@@ -85,7 +85,7 @@ func takeStep(t *testing.T, n *drmtest.Node, step string) {
 	case err == nil:
 		time.Sleep(wait)
 	case step == "prune":
-		mustSucceed(t, (*node.Node)(n.Node).Control().Sync(t.Context(), "tenant", nil, 1))
+		mustSucceed(t, n.Sync(t.Context(), "tenant", nil))
 	case step == "remove":
 		mustSucceed(t, n.Remove(t.Context(), "tenant", "x"))
 	case step == "delete":
@@ -133,7 +133,7 @@ func TestRemovedTenantsLeaveNoKeys(t *testing.T) {
 		time.Sleep(time.Minute)
 		client := c.Start("client", nil)
 		takeStep(t, client, "delete")
-		mustSucceed(t, (*node.Node)(client.Node).Control().Sync(t.Context(), "tenant", map[string][]byte{"stays": []byte("{}")}, 1))
+		mustSucceed(t, client.Sync(t.Context(), "tenant", map[string]any{"stays": nil}))
 		c.Start("b", handle)
 		c.Start("c", handle)
 

@@ -21,7 +21,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/internal/testing/redistest"
@@ -181,7 +180,7 @@ func TestFeedsThatArePutBack(t *testing.T) {
 			spec := func(user string) string {
 				return strings.NewReplacer("HTTP", r.source.addr, "REDIS", r.source.redis.Addr, "USER", user).Replace(feed.spec)
 			}
-			prune := func() error { return (*node.Node)(r.node).Control().Sync(r.ctx, feed.kind, nil, 1) }
+			prune := func() error { return r.node.Sync(r.ctx, feed.kind, nil) }
 			remove := func() error { return r.node.Remove(r.ctx, feed.kind, "f") }
 			pause := func() error {
 				return r.node.Sync(r.ctx, feed.kind, map[string]any{"f": `{"paused": true, ` + spec("a")[1:]})

@@ -54,7 +54,7 @@ func TestInterfacesShareTheLimitsOfSpecs(t *testing.T) {
 		}
 		status, body := s.callAPI("PUT", "/v1/resources/api/"+id, c.spec)
 		check("PUT", status != http.StatusCreated, body)
-		err := library.Sync(s.ctx, fmt.Sprint("synced", i), map[string]any{id: c.spec})
+		err := library.Sync(s.ctx, "synced", map[string]any{id: c.spec})
 		check("Sync", err != nil, fmt.Sprint(err))
 	}
 }

@@ -34,9 +34,9 @@ func (t tenant) Validate() error {
 	return err
 }
 
-// syncTenants makes the tenant resources match the list. Sync removes the tenants that it isn't given, and fails if
-// those are more than half. A removed tenant keeps its cursor and its rotated token only if it returns with the same
-// spec within ten minutes.
+// syncTenants makes the tenant resources match the list. Sync removes every tenant that it isn't given, so a failed
+// read must never be taken for an empty list. A removed tenant keeps its cursor and its rotated token only if it
+// returns with the same spec within ten minutes.
 func (s *service) syncTenants(ctx context.Context, node *drm.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

@@ -66,7 +66,7 @@ func (s refusingStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.An
 func TestPruneWithoutPermissionForItsMark(t *testing.T) {
 	store := refusingStore{newMemoryStore()}
 	store.memory.Put("resources/webhook/a", "{}")
-	if err := New(Config{Store: store}).Sync(t.Context(), "webhook", nil, 1); err != nil || store.value("resources/webhook/a") != "" {
+	if err := New(Config{Store: store}).Sync(t.Context(), "webhook", nil); err != nil || store.value("resources/webhook/a") != "" {
 		t.Errorf("the error is %v and the spec %q; want neither", err, store.value("resources/webhook/a"))
 	}
 }

@@ -19,14 +19,13 @@ const syncMark = `{"owner":"drm.Sync"}`
 const maxSyncErrors = 10
 
 // Sync makes specs, by id, the only resources of a kind. It checks all of them before the first write, and removes
-// resources only after the last one. Each write is a compare-and-swap, so a concurrent pause is never overwritten. If
-// the removals exceed the fraction maxRemoval, it writes nothing.
-func (c *Client) Sync(ctx context.Context, kind string, specs map[string][]byte, maxRemoval float64) error {
+// resources only after the last one. Each write is a compare-and-swap, so a concurrent pause is never overwritten.
+func (c *Client) Sync(ctx context.Context, kind string, specs map[string][]byte) error {
 	if err := c.checkSpecs(ctx, kind, specs); err != nil {
 		return err
 	}
 	for {
-		writes, removals, err := c.planSync(ctx, kind, specs, maxRemoval)
+		writes, removals, err := c.planSync(ctx, kind, specs)
 		if err != nil {
 			return err
 		}
@@ -67,7 +66,7 @@ func (c *Client) checkSpecs(ctx context.Context, kind string, specs map[string][
 }
 
 // planSync compares the store with specs.
-func (c *Client) planSync(ctx context.Context, kind string, specs map[string][]byte, maxRemoval float64) (writes, removals []Change, err error) {
+func (c *Client) planSync(ctx context.Context, kind string, specs map[string][]byte) (writes, removals []Change, err error) {
 	stored, err := c.listByID(ctx, specRoot, kind)
 	if err != nil {
 		return nil, nil, fmt.Errorf("read specs: %w", err)
@@ -76,16 +75,11 @@ func (c *Client) planSync(ctx context.Context, kind string, specs map[string][]b
 	if err != nil && !errors.Is(err, cluster.ErrRefused) { // a role may cover only specs
 		return nil, nil, fmt.Errorf("read pauses: %w", err)
 	}
-	owned := len(stored)
 	for _, id := range slices.Sorted(maps.Keys(specs)) {
 		if change := c.planSyncChange(cluster.Key{Kind: kind, ID: id}, specs[id], stored[id], marks[id]); change.ops != nil {
 			writes = append(writes, change)
 		}
 		delete(stored, id)
-	}
-	if ExceedsMaxRemoval(len(stored), owned, maxRemoval) {
-		return nil, nil, fmt.Errorf("nothing was written: the list lacks %d of %d resources, and may be incomplete; "+
-			"if they should go, remove them with Remove or drm remove", len(stored), owned)
 	}
 	for _, id := range slices.Sorted(maps.Keys(stored)) {
 		removals = append(removals, c.planSyncChange(cluster.Key{Kind: kind, ID: id}, nil, stored[id], marks[id]))

@@ -22,7 +22,7 @@ func (r *rig) removeWebhook(pruned bool) {
 	c := control.New(control.Config{Store: control.NewStore(r.store, lease.Boottime)})
 	var err error
 	if pruned {
-		err = c.Sync(r.ctx, Kind, nil, 1)
+		err = c.Sync(r.ctx, Kind, nil)
 	} else {
 		err = c.Remove(r.ctx, cluster.Key{Kind: Kind, ID: "w"})
 	}

@@ -23,9 +23,6 @@ func TestGetSeesTheNodesOwnWrites(t *testing.T) {
 			return holdUntilDone(ctx, r)
 		})
 	})
-	if err := node.Put(ctx, "other", "stays", nil); err != nil {
-		t.Fatal(err)
-	}
 	for i := range 20 {
 		id := fmt.Sprint(i)
 		if err := errors.Join(node.Put(ctx, "job", id, nil), <-inHandler, node.Put(ctx, "other", id, nil)); err != nil {
@@ -34,7 +31,7 @@ func TestGetSeesTheNodesOwnWrites(t *testing.T) {
 		if _, err := node.Get(ctx, "other", id); err != nil {
 			t.Fatalf("Get lags behind Put: %v", err)
 		}
-		if err := node.Sync(ctx, "other", map[string]any{"stays": nil}); err != nil {
+		if err := node.Sync(ctx, "other", nil); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := node.Get(ctx, "other", id); !errors.Is(err, drm.ErrNotFound) {

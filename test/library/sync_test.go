@@ -70,14 +70,9 @@ func TestSyncOfTenThousand(t *testing.T) {
 			writes.Add(1)
 		}
 	}))
-	specs, reformatted, half, keys := map[string]any{}, map[string]any{}, map[string]any{}, map[string]string{}
+	specs, reformatted, marks := map[string]any{}, map[string]any{}, map[string]string{}
 	for i := range 10_000 {
-		if i%2 == 0 {
-			keys[fmt.Sprintf("applied/tenant/%d/pruned", i)] = ""
-		} else {
-			spec := fmt.Sprintf(`{"a":1,"n":%d}`, i)
-			half[fmt.Sprint(i)], keys[fmt.Sprint("resources/tenant/", i)] = spec, spec
-		}
+		marks[fmt.Sprintf("applied/tenant/%d/pruned", i)] = ""
 		specs[fmt.Sprint(i)], reformatted[fmt.Sprint(i)] = map[string]int{"a": 1, "n": i}, fmt.Sprintf(`{"n": %d, "a": 1}`, i)
 	}
 	for _, step := range []struct {
@@ -89,7 +84,7 @@ func TestSyncOfTenThousand(t *testing.T) {
 		{"new", specs, true, 250},
 		{"unchanged", specs, false, 10},
 		{"reformatted", reformatted, false, 10},
-		{"half removed", half, true, 375}, // each removal also reads and writes a prune mark
+		{"removed", nil, true, 750}, // each removal also reads and writes a prune mark
 	} {
 		requests.Store(0)
 		writes.Store(0)
@@ -99,20 +94,7 @@ func TestSyncOfTenThousand(t *testing.T) {
 			t.Errorf("%s: wrong number of requests", step.name)
 		}
 	}
-	wantKeys(t, keys)
-}
-
-// A failed query yields a short or empty list.
-func TestSyncRemovesAtMostHalf(t *testing.T) {
-	t.Parallel()
-	node := openNode(t, interceptKV(t, func(bool) {}))
-	mustSync(t, node, map[string]any{"a": nil, "b": nil, "c": nil})
-	for _, short := range []map[string]any{nil, {"a": nil}, {"a": nil, "x": nil, "y": nil}} {
-		if err := node.Sync(timeoutContext(t), "tenant", short); err == nil || !strings.Contains(err.Error(), "of 3 resources") {
-			t.Errorf("want the list %v refused, got %v", short, err)
-		}
-	}
-	wantKeys(t, map[string]string{"resources/tenant/a": `{}`, "resources/tenant/b": `{}`, "resources/tenant/c": `{}`})
+	wantKeys(t, marks)
 }
 
 func TestSyncRemovesOnlyItsKind(t *testing.T) {
