@@ -67,7 +67,8 @@ type Options struct {
 	// wait until the leases expire, about 4 s longer.
 	TakeoverSlack time.Duration
 	// DrainTimeout limits the hand-over of resources when the context of Run ends; default 19 s plus StopTimeout.
-	// Handlers that remain after it still have StopTimeout to return, but can no longer Save.
+	// Handlers that remain after it still have StopTimeout to return, but can no longer Save. It also limits how long a
+	// built-in feed delivers its buffer at any planned stop.
 	DrainTimeout time.Duration
 	// FinishTimeout is how long a run of Cron may continue after the context of Cron has ended, so that a deploy doesn't
 	// interrupt it. Run waits as long for it. By default the run is cancelled immediately. Losing the lock, and Close,

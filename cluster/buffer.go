@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/stall"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // A feed's buffer is only in memory. So a planned stop gives the run time to deliver it or, after an edit that changes
@@ -22,27 +23,34 @@ func readSame(a, b []byte) bool {
 	return hashWork(a, "sink", "buffer") == hashWork(b, "sink", "buffer")
 }
 
-// grantStop sets the terms on which the hold's run stops for the given cause. A flush ends early enough for the stop
-// itself, and a second for the hand-off: after 18 s of the default DrainTimeout.
-func (l *Loop) grantStop(h *hold, why error, now Instant) {
+// findFlushTime returns how long a run that stops now may deliver its buffer. That leaves the stop budget for its last
+// writes and, on a node that leaves, a second for the hand-off: 19 s or 18 s of the default DrainTimeout. An optional move
+// has at least the default, because nobody waits for it.
+func (l *Loop) findFlushTime(isOptional bool, now Instant) time.Duration {
 	left := l.cfg.DrainTimeout
 	if l.leaving {
-		left = l.leaveDeadline.Sub(now)
+		left = l.leaveDeadline.Sub(now) - time.Second
+	} else if isOptional {
+		left = max(left, defaultDrainTimeout)
 	}
+	return left - l.term.timing.stop
+}
+
+// grantStop sets the terms on which the hold's run stops for the given cause.
+func (l *Loop) grantStop(h *hold, why error, now Instant) {
 	stop := h.run.guard.FindStop()
-	stop.FlushUntil = time.Now().Add(left - l.term.timing.stop - time.Second)
+	stop.FlushUntil = time.Now().Add(l.findFlushTime(stop.IsOptional, now))
 	stop.KeepsBuffer = errors.Is(why, ErrChanged) && h.keepsBuffer() && !l.mustLeave(h)
 	h.run.guard.SetStop(stop)
 }
 
-// hurryStop ends the patience of an optional move with a failing sink, once an operator is waiting for the run.
-func (l *Loop) hurryStop(h *hold) {
+// hurryStop turns the stop for an optional move into an ordinary one, once an operator is waiting for the run.
+func (l *Loop) hurryStop(h *hold, now Instant) {
 	if h.run == nil {
 		return
 	}
 	if stop := h.run.guard.FindStop(); stop.IsOptional && l.mustStop(h) {
-		stop.IsOptional = false
-		h.run.guard.SetStop(stop)
+		h.run.guard.SetStop(stall.Stop{FlushUntil: times.Earlier(stop.FlushUntil, time.Now().Add(l.findFlushTime(false, now)))})
 	}
 }
 

@@ -63,7 +63,7 @@ func (r *bufferingRunner) Run(ctx context.Context, c cluster.Claim) error {
 }
 
 func TestWhatAPlannedStopDoesWithABuffer(t *testing.T) {
-	const flushed, newSink = "flushed for 18s", `{"sink":2,"buffer":{}}`
+	const flushed, newSink = "flushed for 19s", `{"sink":2,"buffer":{}}`
 	type action func(*moveRig, []cluster.Key)
 	put := func(spec string) action { return func(m *moveRig, own []cluster.Key) { m.putAll(own, spec) } }
 	drainNode := func(m *moveRig, _ []cluster.Key) { m.memory.Put(cluster.CordonPath("a"), drain) }

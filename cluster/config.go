@@ -6,6 +6,8 @@ import (
 	"time"
 )
 
+const defaultDrainTimeout = 20 * time.Second
+
 // Config configures a node. Self.ID, Store, Runners and Clock are required.
 type Config struct {
 	// Self is the node's record. The loop fills in Term, Planners, Reads, Kinds, Intake, TTL and Leaving.
@@ -83,7 +85,7 @@ func (c *Config) setDefaults() {
 	orDefault(&c.ElectionTimeout, defaultElectionTimeout)
 	orDefault(&c.StopBudget, defaultStopBudget)
 	orDefault(&c.Slack, defaultSlack)
-	orDefault(&c.DrainTimeout, 20*time.Second)
+	orDefault(&c.DrainTimeout, defaultDrainTimeout)
 	if c.Observe == nil {
 		c.Observe = func(Event) {}
 	}

@@ -44,6 +44,7 @@ func playGuarded(t *testing.T, r *guardedRunner, n int, spec string, scenario fu
 		time.Sleep(5 * time.Second)
 		scenario(m, own)
 	}, func(_ *rigNode, c *cluster.Config) {
+		c.DrainTimeout = 2 * time.Second // an optional move has more
 		observe := c.Observe
 		c.Runners["x"], c.Observe = r, func(e cluster.Event) {
 			if observe(e); e.Type == cluster.Stuck {

@@ -371,7 +371,7 @@ func (l *Loop) scanHolds(now Instant) {
 			failing++
 		}
 		l.recordSignature(h, now)
-		l.hurryStop(h)
+		l.hurryStop(h, now)
 		l.detectStuckRunner(h, now)
 		l.syncLastGood(h) // first, because it matters more and a hold has one write in flight at a time
 		l.passOnRefused(h, now)

@@ -9,8 +9,8 @@
 //   - Delivery is at least once. The validators, the cursor and the delivered items are stored only after the sink has
 //     accepted the messages, in one write fenced by the claim's epoch. If a holder dies in between, its successor finds
 //     the same data and sends it with the same ids.
-//   - A holder that stops cleanly, even in the middle of a list, goes on delivering the response that it has for
-//     timeouts.SinkFlush, and records the items that the sink has accepted.
+//   - A holder that stops cleanly, even in the middle of a list, goes on delivering the response that it has for as
+//     long as the stop allows, and records the items that the sink has accepted.
 //   - While the sink rejects the last messages, polling goes on with the cursor from before them, until a later message
 //     shows whether they are bad (backlog.go). If a stop discards messages that the server does not send again, the next
 //     run reports them as lost (leftovers.go).

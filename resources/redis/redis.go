@@ -24,7 +24,7 @@
 //     delivered at least once, under its Redis ID. Entries trimmed before they were read are reported as a gap.
 //   - A list element is deleted only after the sink has accepted it, or the spec has excluded it. One that is lost is
 //     moved to another list. The next holder delivers the elements that its predecessor took but did not finish.
-//   - When a run's context ends, the buffer is flushed to the sink for at most half a second. The next run's gap starts
+//   - When a run's context ends, the buffer is delivered for as long as the stop allows. The next run's gap starts
 //     before the first undelivered message. Nothing is sent once Claim.Held.Err is not nil.
 //   - Memory is bounded by max_payload for one message and by buffer for queued messages.
 package redis

@@ -42,7 +42,7 @@ var listWriters = map[string]func(*testing.T, *rig, *control.Client) listWriter{
 			for id, spec := range specs {
 				encoded[id] = []byte(spec)
 			}
-			if err := c.Sync(t.Context(), "websocket", encoded, 1); err != nil {
+			if err := c.Sync(t.Context(), "websocket", encoded); err != nil {
 				t.Fatal(err)
 			}
 			return false

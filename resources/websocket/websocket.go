@@ -17,8 +17,8 @@
 //   - The epoch is sent as a fencing token with every handshake, in the header drm-fence, and with every message to the
 //     sink.
 //   - When a run's context ends, its connection is closed within 250 ms. It sends a close frame, or nothing at all if
-//     another node may hold the resource by now. Run returns when the sink has accepted the buffered messages, or after
-//     half a second.
+//     another node may hold the resource by now. Run returns when the sink has accepted the buffered messages, or the
+//     stop has given up on it (sink.Buffer.Close).
 //   - Nothing is sent to the server or the sink once Claim.Held.Err is not nil. The contexts are checked before each
 //     write, so contexts whose Err reads the clock fence a process that was paused.
 //   - A message is acknowledged only when the sink has accepted all its items, and only on the connection that it

@@ -332,7 +332,9 @@ func TestInterfacesRemoveAlike(t *testing.T) {
 		"command": func(name string) { c.expectDrm(0, "is removed", "remove", name) },
 		"library": func(name string) { c.must(c.nodes[1].Remove(c.ctx, "job", strings.TrimPrefix(name, "job/"))) },
 		"etcdctl": func(name string) { c.must(c.Delete(c.ctx, "resources/"+name)) },
-		"prune":   func(name string) { apply(name+"-other", `{"paused":true}`, "--prune", "--max-removal=1", "--owner", name) },
+		"prune": func(name string) {
+			apply(name+"-other", `{"paused":true}`, "--prune", "--max-removal=1", "--owner", name)
+		},
 		"nothing": func(string) {},
 	}
 	specs := map[string]string{

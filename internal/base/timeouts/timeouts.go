@@ -16,8 +16,8 @@ import (
 
 // Limits of a run that is stopping. The next holder waits meanwhile, and the stop budget allows one second in all.
 var (
-	// SinkFlush is how long the sink may take to accept the queued messages, and how long a connection stays open to
-	// acknowledge them.
+	// SinkFlush is the last chance of a sink to accept the queued messages, after any time that stall.Stop grants, and how
+	// long a connection then stays open to acknowledge them.
 	SinkFlush = newLimit("SinkFlush", 500*time.Millisecond)
 	// NoticeFlush is how long queued notices may take to be published.
 	NoticeFlush = newLimit("NoticeFlush", 500*time.Millisecond)

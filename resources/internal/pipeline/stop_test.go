@@ -12,7 +12,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
-// flushTime is what a node with the default drain timeout grants.
+// flushTime is what a node with the default drain timeout grants when it leaves.
 const flushTime = 18 * time.Second
 
 // stopByPlan ends the run as a drain does, and returns how long that took.
