@@ -14,7 +14,7 @@ import (
 
 const (
 	// LargeBody is the size from which a response needs a Reservation.
-	LargeBody = 1 << 20
+	LargeBody = 64 << 10
 	// bodyBudget is the size of the responses that are handled at a time. A larger one is handled alone.
 	bodyBudget = 12 << 20
 	// A turn lasts while its holder waits for a server or a sink for up to maxWait at a time, and maxPatience in all.
