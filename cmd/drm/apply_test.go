@@ -244,7 +244,7 @@ func TestExportAndAdopt(t *testing.T) {
 	d.put("resources/websocket/listed", feedSpec)
 	d.put("state/source/s/owned/websocket/listed", "00")
 	d.expectRun("", exitOK, "omitted 1 resource managed by a source\n"+exported, "get", "-o", "yaml")
-	d.expectRun(feedDocuments(feedSpec, "listed"), exitOK, "belongs to source/s", "apply", "-f", "-", "--prune")
+	d.expectRun(feedDocuments(feedSpec, "listed"), exitOK, "belongs to source/s", "apply", "-f", "-", "--prune", "--max-removal=1")
 	d.expectValue("resources/websocket/a", "")
 }
 

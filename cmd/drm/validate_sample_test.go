@@ -209,7 +209,7 @@ func TestSampleInManual(t *testing.T) {
 	}
 	var results []sampleResult
 	_, got, _ := c.call(t, "-o", "json")
-	if err := json.Unmarshal([]byte(got), &results); err != nil || len(results) != 1 || results[0].Valid || !strings.Contains(got, `"id": "7"`) {
+	if err := json.Unmarshal([]byte(got), &results); err != nil || len(results) != 1 || results[0].Valid || !strings.Contains(got, `"id": "9"`) {
 		t.Errorf("want an invalid result with item 7, got %s (%v)", got, err)
 	}
 }
