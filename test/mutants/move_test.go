@@ -35,12 +35,12 @@ var moveMutants = []mutant{
 	{
 		rule: "A planned stop delivers the buffer.", broken: "a stop has half a second",
 		edits: []edit{{"resources/internal/sink/stop.go", "\tb.AwaitDelivery()\n", ""}},
-		in:    "resources/internal/pipeline", test: "TestAPlannedStopDelivers", output: `7 s: want`,
+		in:    "resources/internal/pipeline", test: "TestAPlannedStopDelivers", output: `messages within`,
 	},
 	{
 		rule: "A dead sink delays no stop.", broken: "a stop waits for any sink",
 		edits: []edit{{"resources/internal/sink/stop.go", "evenIfDead || !b.isSinkDead()", "true"}},
-		in:    "resources/internal/pipeline", test: "TestAPlannedStopDelivers", output: `down: want`,
+		in:    "resources/internal/pipeline", test: "TestAPlannedStopDelivers", output: `messages within`,
 	},
 	{
 		rule: "An edit of the sink keeps the buffer.", broken: "the next run starts empty",

@@ -58,7 +58,7 @@ func mutants() []mutant {
 		ageingMutants, electionMutants, limboMutants, outageMutants, planMutants, lockMutants, containMutants,
 		moveMutants, startMutants, stopMutants, trustMutants, writeMutants,
 		controlMutants, engineMutants, eventsMutants, helpersMutants, scheduleMutants, historyMutants, kindsMutants, leaseMutants,
-		libraryMutants, metricsMutants, pollMutants, postMutants, redisMutants, resourcesMutants,
+		libraryMutants, metricsMutants, pollMutants, positionMutants, postMutants, redisMutants, resourcesMutants,
 		serverMutants, sinkMutants, stateMutants, superviseMutants, trimMutants, webhookMutants,
 		jetStreamMutants, lossMutants, dialMutants, withholdMutants,
 		websocketMutants, sampleMutants, overloadMutants, isolationMutants, workMutants,
