@@ -113,8 +113,31 @@ func (sock *socket) loadSession() error {
 			rs.restore(found)
 		}
 	}
+	if c, ok := sock.feed.InheritedPlace().(snapshot); ok {
+		rs.inherit(c, sock.feed.Position())
+	}
 	rs.loaded = true
 	return nil
+}
+
+// findSnapshot is pipeline.Config.FindPlace. It returns nil if no unsettled message up to position has captured a value.
+func (rs *resumeState) findSnapshot(position uint64) any {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if c, found := rs.pending.TakeSettled(position); found {
+		return c
+	}
+	return nil
+}
+
+// inherit continues after the buffer that the last run has left to this one. c is stored once position is settled.
+func (rs *resumeState) inherit(c snapshot, position uint64) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	c.version = rs.latest.version + 1
+	rs.latest, rs.trustedOrigin = c, c.trustedOrigin
+	rs.pending.Add(position, c)
+	rs.scheduleSettled()
 }
 
 // isOtherAccount reports whether the resource was removed, and put again with another URL or other credentials, since

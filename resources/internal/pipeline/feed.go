@@ -60,6 +60,9 @@ type Config struct {
 	Acks      *Acks
 	OnSettled func(position uint64)
 	OnLost    func(first, last uint64)
+	// FindPlace, if set, returns the place in the source after a position. A run that gets this one's buffer continues
+	// there, so that the source doesn't repeat those messages; see Feed.InheritedPlace.
+	FindPlace func(position uint64) any
 }
 
 // Item is a message on its way to the sink.
@@ -108,7 +111,7 @@ type Feed struct {
 	lastLost                   uint64                  // a position; used only by the buffer's delivery
 	findings                   findings                // see rules.go
 	blockLoggedAt              *time.Time              // guarded by the buffer's mutex
-	restoredUntil              *time.Time              // sink.Leftover.Complete, if the feed has got one
+	inherited                  *inheritance            // nil unless the last run has left its buffer to this one
 }
 
 // Open returns the Feed of a run with the context ctx. The caller must close it.

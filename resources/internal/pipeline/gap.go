@@ -27,8 +27,8 @@ func (f *Feed) EndGap(g sink.Gap) {
 // FindGapBefore returns the gap between the previous run and this one, or nil; see sink.GapBefore. For a new
 // resource, it asks etcd whether the resource was pruned and put back.
 func (f *Feed) FindGapBefore(c cluster.Claim) *sink.Gap {
-	if f.restoredUntil != nil { // c.Complete allows for the loss of the last run's buffer
-		c.Complete = *f.restoredUntil
+	if f.inherited != nil { // c.Complete allows for the loss of the last run's buffer
+		c.Complete = f.inherited.complete
 	}
 	g := sink.GapBefore(c)
 	if g != nil {

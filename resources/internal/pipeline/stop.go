@@ -13,6 +13,18 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
+// inheritance is what a run knows of the last one, whose buffer it has got.
+type inheritance struct {
+	complete time.Time // see sink.Leftover.Complete
+	place    any       // see Config.FindPlace
+}
+
+// bequest is the stall.Leftover.Messages of a feed.
+type bequest struct {
+	*sink.Leftover
+	place any
+}
+
 // CloseBuffer delivers the queue for as long as the stop allows, or leaves it to the next run; see sink.Buffer.Close
 // for completeUntil. Afterwards the kind may acknowledge the messages up to Settled, and store that position.
 func (f *Feed) CloseBuffer(completeUntil *time.Time) {
@@ -20,7 +32,11 @@ func (f *Feed) CloseBuffer(completeUntil *time.Time) {
 	if left == nil {
 		return
 	}
-	stall.FindGuard(f.ctx).PutLeftover(&stall.Leftover{Messages: left, Discard: func() {
+	kept := bequest{Leftover: left}
+	if f.config.FindPlace != nil {
+		kept.place = f.config.FindPlace(f.limitToFailure(f.Position()))
+	}
+	stall.FindGuard(f.ctx).PutLeftover(&stall.Leftover{Messages: kept, Discard: func() {
 		f.kind.Meter.Drop(f.key.Kind, metrics.DropStopped, left.Count())
 		f.Log(slog.LevelWarn, "messages lost", "count", left.Count(), "err", errStopped)
 	}})
@@ -32,12 +48,21 @@ func (f *Feed) restoreLeftover() {
 	if kept == nil {
 		return
 	}
-	left := kept.Messages.(*sink.Leftover)
-	f.restoredUntil = new(left.Complete)
+	left := kept.Messages.(bequest)
+	f.inherited = &inheritance{left.Complete, left.place}
 	f.queued.Add(uint64(len(left.Messages)))
-	f.buffer.Restore(left, func(m sink.Message) Item {
+	f.buffer.Restore(left.Leftover, func(m sink.Message) Item {
 		return Item{ID: m.ID, Type: m.Type, Subject: m.Subject, Data: m.Data, ContentType: m.ContentType, Since: left.Since}
 	})
+}
+
+// InheritedPlace returns the result of the last run's Config.FindPlace, or nil. Until the kind queues something, that is
+// the place after Position.
+func (f *Feed) InheritedPlace() any {
+	if f.inherited == nil {
+		return nil
+	}
+	return f.inherited.place
 }
 
 // extendForGrace returns the context in which a feed without a buffer delivers, and a function to call once the sink is
