@@ -20,6 +20,7 @@ var sourceScenarios = scenarios{
 		s.put("source")
 		s.publish("accounts.other", "o-1", "paid", "{}")
 		s.expectRequest("GET /customers").respond(`{"data":[{"id":"jo+ann","team":"../a"}]}`)
+		s.expectRequest("GET /customers") // left open, so that no poll precedes the delivery
 		s.publish("accounts.jo_x2Bann", "o-2", "paid", "{}")
 		s.expectText("the event", s.expectRequest("POST /in/..%2Fa").Header.Get("Webhook-Id"), "o-2")
 	},
