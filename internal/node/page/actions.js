@@ -7,7 +7,7 @@ import {el, select} from './dom.js';
 import {capitalize, formatCount, pluralize} from './format.js';
 import {live, loadSetting, rewindTo, saveSetting, scheduleRender, state, togglePause} from './state.js';
 import * as tail from './tail.js';
-import {shortenEventRef} from './views/deliveries.js';
+import {confirmSettle} from './views/deliveries.js';
 import {openSelectedCell} from './views/grid.js';
 import {pageSize} from './views/list.js';
 
@@ -85,27 +85,6 @@ function confirmRestart(key) {
     button: 'Restart',
     action: () => request(resourcePath(key) + '/restart', {}),
     command: () => commands.restart(key),
-  });
-}
-
-// confirmSettle offers to replay or drop the selected events of a webhook. A dry run finds out which events these are.
-async function confirmSettle(verb, key, selection) {
-  const path = `${resourcePath(key)}/${verb}`;
-  const {events, withheld} = await request(path, {...selection, dry_run: true});
-  const subject = events.length === 1 ? shortenEventRef(events[0].event) : pluralize(events.length, 'event');
-  let effect = 'Dropped events are not sent again. They stay in the log, so you can replay them later.';
-  if (verb === 'replay') {
-    effect = events.some(event => event.state === 'in_doubt')
-      ? 'The receiver may already have an event that is in doubt. It then gets a duplicate with the same webhook-id.'
-      : 'Replayed events are sent now, regardless of earlier responses.';
-    if (withheld) effect += ` Withheld, because the spec doesn't select them: ${pluralize(withheld, 'event')}.`;
-  }
-  confirmAction({
-    title: `${capitalize(verb)} ${subject}`,
-    content: el('p', {}, effect),
-    button: capitalize(verb),
-    action: () => request(path, selection),
-    command: () => commands.settle(verb, key, {all: selection.all, event: selection.events?.[0]}),
   });
 }
 

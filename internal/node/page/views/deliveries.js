@@ -1,6 +1,8 @@
 // The section of a webhook's view that lists its undelivered events, with buttons to replay or drop them.
-import {mayOperate, readCached} from '../api.js';
+import {mayOperate, readCached, request, resourcePath} from '../api.js';
+import * as commands from '../commands.js';
 import {renderLoading, renderNote, renderSection} from '../components.js';
+import {confirmAction} from '../dialogs.js';
 import {el} from '../dom.js';
 import {capitalize, formatAge, formatCount, pluralize, replaceUnderscores, second} from '../format.js';
 import {live, now} from '../state.js';
@@ -23,7 +25,7 @@ const listTitles = {
 };
 
 // shortenEventRef removes the log position from a reference to an event.
-export const shortenEventRef = ref => ref.split('~').slice(1).join('/') || ref;
+const shortenEventRef = ref => ref.split('~').slice(1).join('/') || ref;
 
 // renderDeliveries shows the undelivered events of webhook, whose API path is path.
 export function renderDeliveries(webhook, path) {
@@ -114,5 +116,26 @@ function renderButtons(webhook, selection, suffix, subject, gone) {
       'data-choice': JSON.stringify(selection),
     };
     return el('button', {...data, 'aria-label': `${label} ${subject}`}, label);
+  });
+}
+
+// confirmSettle offers to replay or drop the selected events of a webhook. A dry run finds out which events these are.
+export async function confirmSettle(verb, key, selection) {
+  const path = `${resourcePath(key)}/${verb}`;
+  const {events, withheld} = await request(path, {...selection, dry_run: true});
+  const subject = events.length === 1 ? shortenEventRef(events[0].event) : pluralize(events.length, 'event');
+  let effect = 'Dropped events are not sent again. They stay in the log, so you can replay them later.';
+  if (verb === 'replay') {
+    effect = events.some(event => event.state === 'in_doubt')
+      ? 'The receiver may already have an event that is in doubt. It then gets a duplicate with the same webhook-id.'
+      : 'Replayed events are sent now, regardless of earlier responses.';
+    if (withheld) effect += ` Withheld, because the spec doesn't select them: ${pluralize(withheld, 'event')}.`;
+  }
+  confirmAction({
+    title: `${capitalize(verb)} ${subject}`,
+    content: el('p', {}, effect),
+    button: capitalize(verb),
+    action: () => request(path, selection),
+    command: () => commands.settle(verb, key, {all: selection.all, event: selection.events?.[0]}),
   });
 }
