@@ -69,8 +69,8 @@ type Move struct {
 // included.
 func (e *entry) export(moves []move, limit int) Entry {
 	exported := Entry{
-		ID: e.id, At: e.at, Until: e.until, What: e.what, Node: e.node, Why: e.why, Count: len(moves), Moves: []Move{},
-		Outcome: e.countOutcome(moves), Flows: e.listFlows(moves),
+		ID: e.id, At: e.at, Until: e.until, What: e.what, Node: e.node, Why: cmp.Or(e.commonError, e.why),
+		Count: len(moves), Moves: []Move{}, Outcome: e.countOutcome(moves), Flows: e.listFlows(moves),
 	}
 	var gaps []int32
 	for i, m := range moves {

@@ -347,37 +347,6 @@ func (tl *timeline) handoffEntry(was resource, c cluster.ClaimValue, rev int64) 
 	return tl.recentEntry(cause{what: Balanced, why: moveReasons[c.Cause]}, rev)
 }
 
-// foldStatus applies a change of a resource's error status, and records when a failure begins or ends. The holder
-// rewrites the status while the failure lasts.
-func (tl *timeline) foldStatus(path string, r cluster.Record) {
-	was, failing := tl.troubled[path]
-	s, err := cluster.DecodeStatus(r.Value)
-	if !r.Deleted && err != nil {
-		return
-	}
-	why := s.Trouble()
-	res, holder := tl.resources[path], tl.findHolder(path)
-	m := move{resource: path, from: holder, to: holder, at: tl.now, rev: r.Rev, gap: noGap}
-	switch {
-	case why == "":
-		delete(tl.troubled, path)
-		if failing && !tl.isAlreadyRecorded(r) && res.exists && !res.paused {
-			m.gap = gapMillis(cluster.Duration(tl.now.Sub(was.since)))
-			tl.addMove(tl.recentEntry(cause{what: Recovered, why: was.why}, r.Rev), m, false)
-		}
-	case failing:
-		was.rev = r.Rev
-		tl.troubled[path] = was
-	default:
-		why = normalizeError(why, path)
-		tl.troubled[path] = failure{s.Since, why, r.Rev}
-		if !tl.isAlreadyRecorded(r) {
-			m.at = s.Since
-			tl.addMove(tl.recentEntry(cause{what: Trouble, why: why}, r.Rev), m, false)
-		}
-	}
-}
-
 // foldReport applies a change of a holder's report, and reports whether it begins or ends a wait for a turn.
 // Only that changes the resource's phase.
 func (tl *timeline) foldReport(path string, r cluster.Record) (changed bool) {
@@ -387,15 +356,6 @@ func (tl *timeline) foldReport(path string, r cluster.Record) (changed bool) {
 		tl.waiting[path] = true
 	}
 	return tl.waiting[path] != was
-}
-
-// normalizeError replaces the resource's ID in an error text, so that equal errors of different resources share an
-// entry.
-func normalizeError(why, path string) string {
-	if _, id, _ := strings.Cut(path, "/"); len(id) > 2 {
-		return strings.ReplaceAll(why, id, "…")
-	}
-	return why
 }
 
 // foldRuns applies a node's report of the downtime of its resources up to when they were connected. It corrects their

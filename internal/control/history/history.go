@@ -133,12 +133,6 @@ type node struct {
 	created int64 // the revision at which the node joined; the lowest is the oldest node
 }
 
-type failure struct {
-	since time.Time
-	why   string
-	rev   int64
-}
-
 // cause identifies the reason that the moves of one entry share.
 type cause struct{ what, node, why string }
 
@@ -149,6 +143,8 @@ type entry struct {
 	at, last time.Time
 	until    time.Time // the end of an outage or an alarm
 	moves    []move
+
+	commonError string // for Trouble and Recovered: the error of all its moves; "" if they differ
 }
 
 // isOngoing reports whether e is an outage or an alarm that has not ended.
