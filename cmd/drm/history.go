@@ -182,12 +182,12 @@ func formatMoveGap(e history.Entry, m history.Move) string {
 	return ""
 }
 
-// formatGap formats a gap of e in milliseconds. That of a lost node begins with its last known renewal, so it is a bound.
+// formatGap formats a gap of e in milliseconds. It marks an upper bound.
 func formatGap(e history.Entry, n int64) string {
 	switch {
 	case n == 0:
 		return "<1ms"
-	case e.What == history.Lost:
+	case e.HasBoundedGaps():
 		return "≤" + (time.Duration(n) * time.Millisecond).String()
 	}
 	return (time.Duration(n) * time.Millisecond).String()

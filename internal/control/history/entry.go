@@ -168,6 +168,10 @@ func (m move) export() Move {
 	return exported
 }
 
+// HasBoundedGaps reports whether the entry's gaps are upper bounds. A holder that hasn't handed its resources off was
+// last known to run some time before it stopped: a few milliseconds if its supervisor saw the exit, or up to a TTL.
+func (e Entry) HasBoundedGaps() bool { return e.What == Died || e.What == Lost || e.What == Outage }
+
 // TimeOf returns the time that belongs beside the cause of one of e's moves. After the end of a node or an outage, that
 // is when the resource stopped; the move's own time is when it started again.
 func (e Entry) TimeOf(m Move) time.Time {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"hash/crc32"
 	"slices"
 	"strings"
 	"time"
@@ -166,12 +167,13 @@ func (tl *timeline) foldCordon(id string, r cluster.Record) {
 func (tl *timeline) foldResource(path string, r cluster.Record) {
 	was := tl.resources[path]
 	now := was
-	now.exists, now.paused = !r.Deleted, !r.Deleted && isPausedSpec(r.Value)
+	now.exists, now.paused, now.specSum = !r.Deleted, !r.Deleted && isPausedSpec(r.Value), crc32.ChecksumIEEE(r.Value)
 	tl.storeResource(path, now)
 	if tl.isAlreadyRecorded(r) || r.Deleted && !was.exists {
 		return
 	}
 	c := cause{what: Put, why: "changed"}
+	_, isTroubled := tl.troubled[path]
 	switch {
 	case r.Deleted:
 		c = cause{what: Removed}
@@ -181,17 +183,21 @@ func (tl *timeline) foldResource(path string, r cluster.Record) {
 		c.why = "paused"
 	case was.paused && !now.paused:
 		c.why = "resumed"
+	case now.specSum == was.specSum && isTroubled: // see cluster.Retry
+		c.why = "retried"
+	case now.specSum == was.specSum:
+		c.why = "unchanged"
 	}
 	holder := tl.findHolder(path)
 	tl.addMove(tl.recentEntry(c, r.Rev), move{resource: path, from: holder, to: holder, at: tl.now, rev: r.Rev, gap: noGap}, tl.opensMove(c, path))
 }
 
-// opensMove reports whether the next change of a resource's claim belongs to the cause c, which is about its spec. An
-// edit leaves it to a failover that is still due.
+// opensMove reports whether the next change of a resource's claim belongs to the cause c, which is about its spec. A put
+// that neither creates, pauses nor resumes the resource leaves it to a failover that is still due.
 func (tl *timeline) opensMove(c cause, path string) bool {
 	last, open := tl.openMoves[path]
 	awaitsFailover := open && last.what != Put && last.what != Removed
-	return !awaitsFailover || c.why != "changed"
+	return !awaitsFailover || !slices.Contains([]string{"changed", "retried", "unchanged"}, c.why)
 }
 
 // isPausedSpec reports whether spec pauses its resource. It decodes only the few specs that contain the word.

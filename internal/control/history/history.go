@@ -122,6 +122,7 @@ type resource struct {
 	exists   bool // it has a spec
 	paused   bool
 	released bool   // its claim is marked for deletion
+	specSum  uint32 // the checksum of its spec
 	term     uint32 // the low bits of its claim's term
 	gap      int32  // downtime in milliseconds before its holder ran it; 0 if not reported
 

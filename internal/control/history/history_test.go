@@ -260,8 +260,17 @@ func TestCauses(t *testing.T) {
 		}, []string{
 			"cordoned a x", "died b it was killed: r1 b>a, r2 b>a", "uncordoned a",
 		}},
-		"specs are put":  {func(r *rig) { r.put("r5", "{}"); r.put("r6", "{}"); r.settle() }, []string{"put new: r5 >a, r6 >b"}},
-		"one is changed": {func(r *rig) { r.writeKey("resources/x/r1", `{"a":1}`) }, []string{"put changed: r1 b"}},
+		"specs are put":    {func(r *rig) { r.put("r5", "{}"); r.put("r6", "{}"); r.settle() }, []string{"put new: r5 >a, r6 >b"}},
+		"one is changed":   {func(r *rig) { r.writeKey("resources/x/r1", `{"a":1}`) }, []string{"put changed: r1 b"}},
+		"one is put again": {func(r *rig) { r.writeKey("resources/x/r1", `{}`) }, []string{"put unchanged: r1 b"}},
+		"one is retried": {func(r *rig) {
+			r.pause = 2 * time.Second // too short for a trial
+			r.writeKey("resources/x/r1", `{"fail":1}`)
+			if _, err := cluster.Retry(r.t.Context(), r.memory.Client("operator").Commit, cluster.Key{Kind: "x", ID: "r1"}); err != nil {
+				r.t.Fatal(err)
+			}
+			r.settle()
+		}, []string{"put changed: r1 b", "trouble its r1 is refused: r1 b", "put retried: r1 b"}},
 		"one is paused":  {func(r *rig) { r.writeKey("resources/x/r1", `{"paused":true}`, `{}`) }, []string{"put paused: r1 b>", "put resumed: r1 >b"}},
 		"one is removed": {func(r *rig) { r.writeKey("resources/x/r1", "") }, []string{"removed: r1 b>"}},
 		"one fails": {func(r *rig) {

@@ -158,16 +158,17 @@ type boardResource struct {
 	RecordedState string        `json:"recorded_state,omitempty"` // for the web page's search
 	// when its holder got it, or when it was first seen unassigned
 	Since      time.Time `json:"since,omitzero"`
-	From       string    `json:"from,omitempty"`         // the previous holder
-	Gap        int64     `json:"gap_ms,omitempty"`       // downtime before the current holder ran it
-	GapUnknown bool      `json:"gap_unknown,omitempty"`  // there was a gap, and its length is unknown
-	Weight     int64     `json:"weight,omitempty"`       // omitted if 1
-	Error      string    `json:"error,omitempty"`        // set while it is failing
-	Troubled   time.Time `json:"error_since,omitzero"`   // when it began to fail
-	Reason     string    `json:"reason,omitempty"`       // why it is unassigned: one of cluster's Unheld constants
-	Detail     string    `json:"detail,omitempty"`       // Reason as a sentence, or why the phase is unknown
-	Epoch      int64     `json:"epoch,omitempty,string"` // the epoch of its claim
-	Removed    bool      `json:"removed,omitempty"`      // only in the stream
+	From       string    `json:"from,omitempty"`               // the previous holder
+	Gap        int64     `json:"gap_ms,omitempty"`             // downtime before the current holder ran it
+	GapUnknown bool      `json:"gap_unknown,omitempty"`        // there was a gap, and its length is unknown
+	GapIsBound bool      `json:"gap_is_upper_bound,omitempty"` // the previous holder has not handed it off
+	Weight     int64     `json:"weight,omitempty"`             // omitted if 1
+	Error      string    `json:"error,omitempty"`              // set while it is failing
+	Troubled   time.Time `json:"error_since,omitzero"`         // when it began to fail
+	Reason     string    `json:"reason,omitempty"`             // why it is unassigned: one of cluster's Unheld constants
+	Detail     string    `json:"detail,omitempty"`             // Reason as a sentence, or why the phase is unknown
+	Epoch      int64     `json:"epoch,omitempty,string"`       // the epoch of its claim
+	Removed    bool      `json:"removed,omitempty"`            // only in the stream
 }
 
 // boardCount is the number of resources that have the same values in the other fields.
@@ -202,7 +203,7 @@ func (s *server) newBoardResource(r control.Resource) boardResource {
 	if r.Claim != nil {
 		short.GapUnknown = r.Claim.GapUnknown
 		if gap := time.Duration(r.Claim.Gap); gap > 0 {
-			short.Gap = max(1, gap.Round(time.Millisecond).Milliseconds())
+			short.Gap, short.GapIsBound = max(1, gap.Round(time.Millisecond).Milliseconds()), r.Claim.Cause == cluster.CauseTakeover
 		}
 	}
 	if s.History != nil && short.Gap > 0 {
