@@ -111,7 +111,7 @@ type Feed struct {
 	lastLost                   uint64                  // a position; used only by the buffer's delivery
 	findings                   findings                // see rules.go
 	blockLoggedAt              *time.Time              // guarded by the buffer's mutex
-	inherited                  *inheritance            // nil unless the last run has left its buffer to this one
+	inherited                  *keptBuffer             // nil unless the last run has left its buffer to this one
 }
 
 // Open returns the Feed of a run with the context ctx. The caller must close it.

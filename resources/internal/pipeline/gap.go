@@ -28,7 +28,7 @@ func (f *Feed) EndGap(g sink.Gap) {
 // resource, it asks etcd whether the resource was pruned and put back.
 func (f *Feed) FindGapBefore(c cluster.Claim) *sink.Gap {
 	if f.inherited != nil { // c.Complete allows for the loss of the last run's buffer
-		c.Complete = f.inherited.complete
+		c.Complete = f.inherited.Complete
 	}
 	g := sink.GapBefore(c)
 	if g != nil {

@@ -13,16 +13,10 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
-// inheritance is what a run knows of the last one, whose buffer it has got.
-type inheritance struct {
-	complete time.Time // see sink.Leftover.Complete
-	place    any       // see Config.FindPlace
-}
-
-// bequest is the stall.Leftover.Messages of a feed.
-type bequest struct {
-	*sink.Leftover
-	place any
+// keptBuffer is what a run leaves to the next one, as stall.Leftover.Messages.
+type keptBuffer struct {
+	sink.Leftover
+	place any // see Config.FindPlace
 }
 
 // CloseBuffer delivers the queue for as long as the stop allows, or leaves it to the next run; see sink.Buffer.Close
@@ -32,7 +26,7 @@ func (f *Feed) CloseBuffer(completeUntil *time.Time) {
 	if left == nil {
 		return
 	}
-	kept := bequest{Leftover: left}
+	kept := &keptBuffer{Leftover: *left}
 	if f.config.FindPlace != nil {
 		kept.place = f.config.FindPlace(f.limitToFailure(f.Position()))
 	}
@@ -44,16 +38,16 @@ func (f *Feed) CloseBuffer(completeUntil *time.Time) {
 
 // restoreLeftover queues the messages that the last run has left to this one.
 func (f *Feed) restoreLeftover() {
-	kept := stall.FindGuard(f.ctx).TakeLeftover()
-	if kept == nil {
+	left := stall.FindGuard(f.ctx).TakeLeftover()
+	if left == nil {
 		return
 	}
-	left := kept.Messages.(bequest)
-	f.inherited = &inheritance{left.Complete, left.place}
-	f.queued.Add(uint64(len(left.Messages)))
-	f.buffer.Restore(left.Leftover, func(m sink.Message) Item {
-		return Item{ID: m.ID, Type: m.Type, Subject: m.Subject, Data: m.Data, ContentType: m.ContentType, Since: left.Since}
+	kept := left.Messages.(*keptBuffer)
+	f.queued.Add(uint64(len(kept.Messages)))
+	f.buffer.Restore(&kept.Leftover, func(m sink.Message) Item {
+		return Item{ID: m.ID, Type: m.Type, Subject: m.Subject, Data: m.Data, ContentType: m.ContentType, Since: kept.Since}
 	})
+	f.inherited, kept.Messages = kept, nil // the queue frees each message as it is delivered
 }
 
 // InheritedPlace returns the result of the last run's Config.FindPlace, or nil. Until the kind queues something, that is
