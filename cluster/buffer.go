@@ -40,7 +40,7 @@ func (l *Loop) findFlushTime(isOptional bool, now Instant) time.Duration {
 func (l *Loop) grantStop(h *hold, why error, now Instant) {
 	stop := h.run.guard.FindStop()
 	stop.FlushUntil = time.Now().Add(l.findFlushTime(stop.IsOptional, now))
-	stop.KeepsBuffer = errors.Is(why, ErrChanged) && h.keepsBuffer() && !l.mustLeave(h)
+	stop.KeepsBuffer = errors.Is(why, ErrChanged) && l.keepsBuffer(h)
 	h.run.guard.SetStop(stop)
 }
 
@@ -60,9 +60,10 @@ func (l *Loop) isFlushing(h *hold, now Instant) bool {
 	return r != nil && r.stopCause != nil && r.guard.HasJudge() && now.Sub(r.stopAt) > l.term.timing.stop
 }
 
-// keepsBuffer reports whether the hold is passing a buffer from one run to the next, or is about to.
-func (h *hold) keepsBuffer() bool {
-	return h.leftover != nil || h.run != nil && h.specChanged && h.run.guard.HasJudge() && readSame(h.run.spec, h.spec)
+// keepsBuffer reports whether h is passing a buffer from one run to the next, or is about to, and may stay on this node.
+func (l *Loop) keepsBuffer(h *hold) bool {
+	passes := h.leftover != nil || h.run != nil && h.specChanged && h.run.guard.HasJudge() && readSame(h.run.spec, h.spec)
+	return passes && !l.mustLeave(h)
 }
 
 // collectLeftover takes the buffer that the returned run r has left, or has been stopped too early to take.

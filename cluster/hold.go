@@ -319,7 +319,7 @@ func (l *Loop) advanceStopped(h *hold, now Instant) {
 	case h.outcomeUnrecorded():
 		l.recordOutcome(h, now)
 	case l.awaitsCheck(h.key):
-	case h.isMoving() && (!h.move.to.acceptsWork() || h.keepsBuffer() && !l.mustLeave(h)):
+	case h.isMoving() && (!h.move.to.acceptsWork() || l.keepsBuffer(h)):
 		h.move = nil
 		l.markDirty(h)
 	case h.isMoving():

@@ -618,9 +618,7 @@ func (l *Loop) mustStop(h *hold) bool { return l.mustLeave(h) || h.specChanged |
 // judgeMove returns whether h may move now. It asks the run only if the move is optional.
 func (l *Loop) judgeMove(h *hold) stall.Verdict {
 	switch {
-	case l.mustLeave(h):
-		return stall.Move
-	case h.keepsBuffer():
+	case l.keepsBuffer(h):
 		return stall.Stay
 	case h.run == nil || l.mustStop(h) || h.cannotRunHere():
 		return stall.Move
