@@ -31,7 +31,7 @@ func (l *Loop) findFlushTime(isOptional bool, now Instant) time.Duration {
 	if l.leaving {
 		left = l.leaveDeadline.Sub(now) - time.Second
 	} else if isOptional {
-		left = max(left, defaultDrainTimeout)
+		left = max(left, DefaultDrainTimeout)
 	}
 	return left - l.term.timing.stop
 }

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-const defaultDrainTimeout = 20 * time.Second
+// DefaultDrainTimeout is the default of Config.DrainTimeout.
+const DefaultDrainTimeout = 20 * time.Second
 
 // Config configures a node. Self.ID, Store, Runners and Clock are required.
 type Config struct {
@@ -85,7 +86,7 @@ func (c *Config) setDefaults() {
 	orDefault(&c.ElectionTimeout, defaultElectionTimeout)
 	orDefault(&c.StopBudget, defaultStopBudget)
 	orDefault(&c.Slack, defaultSlack)
-	orDefault(&c.DrainTimeout, defaultDrainTimeout)
+	orDefault(&c.DrainTimeout, DefaultDrainTimeout)
 	if c.Observe == nil {
 		c.Observe = func(Event) {}
 	}

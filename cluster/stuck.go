@@ -19,7 +19,7 @@ func (l *Loop) detectStuckRunner(h *hold, now Instant) {
 	}
 	timeout := 5*l.term.timing.stop + l.cfg.StopGrace
 	if h.run.guard.HasJudge() {
-		timeout += max(l.cfg.DrainTimeout, defaultDrainTimeout)
+		timeout += max(l.cfg.DrainTimeout, DefaultDrainTimeout)
 	}
 	if now.Sub(h.run.stopAt) >= timeout {
 		l.markStuck(h, timeout, "the resource can't restart or move until it returns, or the process is restarted")

@@ -67,9 +67,8 @@ type Config struct {
 
 const (
 	// defaultStopTimeout is also the minimum: the stop timeout is part of the safety margin of a lease.
-	defaultStopTimeout  = time.Second
-	maxStopTimeout      = time.Hour
-	defaultDrainTimeout = 20 * time.Second
+	defaultStopTimeout = time.Second
+	maxStopTimeout     = time.Hour
 )
 
 // resolveTiming validates the durations of c, fills in their defaults and fits them to StopTimeout.
@@ -79,7 +78,7 @@ func (c *Config) resolveTiming() error {
 	}
 	c.StopTimeout = max(c.StopTimeout, defaultStopTimeout)
 	c.TTL = fitTTL(cmp.Or(c.TTL, DefaultTTL), c.StopTimeout)
-	c.DrainTimeout = cmp.Or(c.DrainTimeout, defaultDrainTimeout+c.StopTimeout-defaultStopTimeout)
+	c.DrainTimeout = cmp.Or(c.DrainTimeout, cluster.DefaultDrainTimeout+c.StopTimeout-defaultStopTimeout)
 	// TTLForSlack assumes the default stop timeout. Under the same TTL, a longer one leaves at least as much slack.
 	if need := cluster.TTLForSlack(c.TakeoverSlack); need > max(c.TTL, 0) {
 		return fmt.Errorf("Options.TakeoverSlack of %v needs an Options.TTL of %v or more", c.TakeoverSlack, need)
