@@ -60,6 +60,14 @@ func (l *Loop) isFlushing(h *hold, now Instant) bool {
 	return r != nil && r.stopCause != nil && r.guard.HasJudge() && now.Sub(r.stopAt) > l.term.timing.stop
 }
 
+// announceFlush emits Flushing, once for a run.
+func (l *Loop) announceFlush(h *hold, now Instant) {
+	if l.isFlushing(h, now) && !h.run.flushes {
+		h.run.flushes = true
+		l.emit(Event{Type: Flushing, Key: h.key, Epoch: h.run.epoch, Reason: stopReason(h.run.stopCause, nil)})
+	}
+}
+
 // keepsBuffer reports whether h is passing a buffer from one run to the next, or is about to, and may stay on this node.
 func (l *Loop) keepsBuffer(h *hold) bool {
 	passes := h.leftover != nil || h.run != nil && h.specChanged && h.run.guard.HasJudge() && readSame(h.run.spec, h.spec)

@@ -36,6 +36,8 @@ const (
 	Claimed  EventType = "claimed"   // Key, Epoch, Reason (one of the Change constants): this node has the claim
 	// Key, Epoch, Reason, Gap (downtime; negative if there was none or it is unknown).
 	Started EventType = "started"
+	// Key, Epoch, Reason (as for Stopped): a feed is still delivering its buffer when a usual stop would have ended.
+	Flushing EventType = "flushing"
 	// Key, Epoch, Reason (moving, changed, restarted, unwanted, lost, fenced, failed, done, leaving), Gap (time to
 	// stop), Err (an error or panic while stopping).
 	Stopped     EventType = "stopped"

@@ -152,6 +152,7 @@ type run struct {
 	stopCause error   // why the run was cancelled; nil while it should continue
 	stopAt    Instant // when it was cancelled
 	stuck     error   // why the run counts as stuck; nil: it doesn't
+	flushes   bool    // Flushing was emitted
 	lost      bool    // the claim is no longer ours
 	restart   bool    // an operator has requested a restart
 

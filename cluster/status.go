@@ -372,6 +372,7 @@ func (l *Loop) scanHolds(now Instant) {
 		}
 		l.recordSignature(h, now)
 		l.hurryStop(h, now)
+		l.announceFlush(h, now)
 		l.detectStuckRunner(h, now)
 		l.syncLastGood(h) // first, because it matters more and a hold has one write in flight at a time
 		l.passOnRefused(h, now)

@@ -19,7 +19,7 @@ var (
 		cluster.Listed, cluster.Planned, cluster.BidsSent, cluster.BidWon, cluster.BidLost,
 		cluster.Claimed, cluster.Started, cluster.Stopped, cluster.Failed, cluster.Quarantined, cluster.Invalid, cluster.Overlooked,
 		cluster.HandedOff, cluster.Released, cluster.LostClaim, cluster.LostLease, cluster.Divided,
-		cluster.Malformed, cluster.Balanced, cluster.Stuck,
+		cluster.Malformed, cluster.Balanced, cluster.Flushing, cluster.Stuck,
 		cluster.ViewStale, cluster.ViewFresh, cluster.Tried, cluster.Ailed,
 	}
 	// ChangeReasons are the ways in which a node acquires a claim.

@@ -96,9 +96,10 @@ func (c *Client) AwaitApplied(ctx context.Context, p *Plan, w Wait) error {
 				epochs[i], healthySince = r.Epoch, time.Time{}
 			}
 			ofOldSpec := r.Pending == nil && r.Status != nil && r.Status.SpecRev != 0 && r.Status.SpecRev < changes[i].rev
-			if r.Reason() != "" && !r.Paused && r.Phase != Done && !ofOldSpec && (w.Healthy || !r.isWaitingToStart()) {
+			waits := r.isWaitingToStart() || r.isStopping()
+			if r.Reason() != "" && !r.Paused && r.Phase != Done && (!ofOldSpec || r.isStopping()) && (w.Healthy || !waits) {
 				problems = append(problems, fmt.Errorf("%s: it was applied, but is %s: %s", r.Key, r.State, r.Reason()))
-				pending = pending || r.Pending != nil || r.isWaitingToStart() || !c.isUnchecked(changes[i])
+				pending = pending || r.Pending != nil || waits || !c.isUnchecked(changes[i])
 			}
 		}
 		if len(problems) > 0 {

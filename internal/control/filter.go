@@ -52,8 +52,8 @@ func inPhase(p Phase) func(*Resource) bool { return func(r *Resource) bool { ret
 
 // troubleStates are the states that the engine and the built-in kinds record. Other kinds have their own.
 var troubleStates = []string{
-	StateStarting, "failed", stateQuarantined, StateMalformed, StateWaiting, "backing_off", "silent", "auth_failed", "sink_blocked",
-	"failing", "missed", "in_doubt", "disabled", "partial", "throttled", "behind", "losing",
+	StateStarting, StateStopping, "failed", stateQuarantined, StateMalformed, StateWaiting, "backing_off", "silent", "auth_failed",
+	"sink_blocked", "failing", "missed", "in_doubt", "disabled", "partial", "throttled", "behind", "losing",
 }
 
 // StateWords returns the words that a StateFilter knows without seeing a resource, sorted.

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -175,14 +176,18 @@ func (r *Resource) statusApplies() bool {
 	}
 }
 
-// applyStatus sets the phase, state and error from the resource's stored status.
+// applyStatus sets the phase, state and error from the resource's stored status. The status of a run that is stopping
+// dates from before the stop, so only its error is kept.
 func (r *Resource) applyStatus() {
-	r.Phase, r.RecordedState, r.ErrorSince = Troubled, r.Status.State, r.Status.Since
+	if r.RecordedState != StateStopping || r.hasFinalStatus() {
+		r.RecordedState = r.Status.State
+	}
+	r.Phase, r.ErrorSince = Troubled, r.Status.Since
 	if r.Status.State == stateDone {
 		r.Phase = Done
 	}
 	if r.Error == "" { // else this node is the holder, and its own error is newer
-		r.State, r.Error = r.Status.State, r.Status.Trouble()
+		r.State, r.Error = r.RecordedState, r.Status.Trouble()
 	}
 	if r.Status.Rejected != "" {
 		r.State, r.Error = stateInvalid, r.Status.Trouble()
@@ -200,12 +205,19 @@ func (r *Resource) Reason() string {
 		return "it waits for its turn to connect, behind connect_limit or a busy server, etcd or node"
 	case r.isWaitingToStart() && r.Error == "":
 		return "its process waits for its turn to start"
+	case r.isStopping():
+		return strings.TrimSuffix("it delivers its buffer or finishes its work before it stops; "+r.Error, "; ")
 	}
 	return r.Error
 }
 
+// isStopping reports whether the resource's run was cancelled, and its holder still waits for it.
+func (r *Resource) isStopping() bool { return r.State == StateStopping && !r.isStuck() }
+
 // isStuck reports whether the resource's run was cancelled, and its holder has given up waiting for it.
-func (r *Resource) isStuck() bool { return r.State == StateStopping && r.Error != "" }
+func (r *Resource) isStuck() bool {
+	return r.State == StateStopping && r.Error != "" && (r.Status == nil || r.Status.State == StateStopping)
+}
 
 // isWaitingToStart reports whether the resource has a holder on which it waits for its turn.
 func (r *Resource) isWaitingToStart() bool { return r.Phase == Pending && r.Holder != "" }

@@ -24,6 +24,7 @@ const (
 
 // queuedRuns tracks the runs of built-in kinds that wait for their turn, and records the long waits, so that every
 // interface shows those resources as pending. A run waits until it first reports a condition, and in the state waiting.
+// A stop that waits for a feed's sink is recorded within the same limits, as the state stopping.
 type queuedRuns struct {
 	reporter *control.Reporter
 	wake     chan struct{} // signals that runs is no longer empty
@@ -33,8 +34,9 @@ type queuedRuns struct {
 }
 
 type queuedRun struct {
-	epoch int64
-	since time.Time // zero once the wait is recorded
+	epoch  int64
+	since  time.Time // zero once the wait is recorded
+	isStop bool      // the run waits for its sink, and not for its turn
 }
 
 func newQueuedRuns(reporter *control.Reporter) *queuedRuns {
@@ -68,25 +70,26 @@ func (r *queuedRunner) Run(ctx context.Context, c cluster.Claim) error {
 
 // begin tracks a run that has just started, and returns its Claim.Report.
 func (q *queuedRuns) begin(key cluster.Key, epoch int64, report func(cluster.Condition)) func(cluster.Condition) {
-	q.setWaiting(key, epoch, true)
+	q.setWaiting(key, queuedRun{epoch: epoch}, true)
 	return func(c cluster.Condition) {
 		report(c)
-		q.setWaiting(key, epoch, c.State == control.StateWaiting && c.Err == nil && c.NextTry.IsZero())
+		q.setWaiting(key, queuedRun{epoch: epoch}, c.State == control.StateWaiting && c.Err == nil && c.NextTry.IsZero())
 	}
 }
 
-// observe ends the wait of a run that has stopped.
+// observe begins the wait of a stop that delivers a buffer, and ends any wait of a run that has stopped.
 func (q *queuedRuns) observe(e cluster.Event) {
-	if e.Type == cluster.Stopped {
-		q.setWaiting(e.Key, e.Epoch, false)
+	if e.Type == cluster.Flushing || e.Type == cluster.Stopped {
+		q.setWaiting(e.Key, queuedRun{epoch: e.Epoch, isStop: true}, e.Type == cluster.Flushing)
 	}
 }
 
-func (q *queuedRuns) setWaiting(key cluster.Key, epoch int64, waiting bool) {
+// setWaiting begins or ends a wait. That of a stop replaces one for a turn, and outlasts the run's own reports.
+func (q *queuedRuns) setWaiting(key cluster.Key, wait queuedRun, waiting bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch run, known := q.runs[key]; {
-	case waiting && !known:
+	case waiting && (!known || wait.isStop):
 		if q.runs == nil {
 			q.runs = map[cluster.Key]queuedRun{}
 			select {
@@ -94,11 +97,11 @@ func (q *queuedRuns) setWaiting(key cluster.Key, epoch int64, waiting bool) {
 			default:
 			}
 		}
-		q.runs[key] = queuedRun{epoch, time.Now()}
-	case !waiting && known && run.epoch == epoch:
-		if delete(q.runs, key); run.since.IsZero() {
-			q.reporter.Set(key, epoch, "")
-		}
+		wait.since = time.Now()
+		q.runs[key] = wait
+	case !waiting && known && run.epoch == wait.epoch && (wait.isStop || !run.isStop):
+		delete(q.runs, key)
+		q.reporter.Set(key, run.epoch, "")
 	}
 }
 
@@ -116,7 +119,8 @@ func (q *queuedRuns) run(ctx context.Context) error {
 	}
 }
 
-// recordLongWaits passes the waits that have lasted minQueuedTime to the reporter, and reports whether any run waits.
+// recordLongWaits passes the stops, and the waits that have lasted minQueuedTime, to the reporter. It reports whether any
+// run waits.
 func (q *queuedRuns) recordLongWaits() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -129,11 +133,17 @@ func (q *queuedRuns) recordLongWaits() bool {
 		left = minQueuedReports
 	}
 	for key, run := range q.runs {
-		if left > 0 && !run.since.IsZero() && !run.since.After(before) {
+		switch {
+		case left == 0 || run.since.IsZero() || !run.isStop && run.since.After(before):
+			continue
+		case run.isStop:
+			q.reporter.Set(key, run.epoch, control.StateStopping)
+		default:
 			q.reporter.SetQueued(key, run.epoch)
-			q.runs[key] = queuedRun{epoch: run.epoch}
-			left--
 		}
+		run.since = time.Time{}
+		q.runs[key] = run
+		left--
 	}
 	return true
 }

@@ -149,7 +149,7 @@ func eventLevel(e cluster.Event) slog.Level {
 	case cluster.TermWaiting, cluster.Failed, cluster.Quarantined, cluster.Invalid, cluster.LostClaim,
 		cluster.LostLease, cluster.Malformed, cluster.Overlooked, cluster.FoundLost, cluster.ViewStale:
 		return slog.LevelWarn
-	case cluster.TermStarted, cluster.NodeLeaving, cluster.NodeGone, cluster.Started,
+	case cluster.TermStarted, cluster.NodeLeaving, cluster.NodeGone, cluster.Started, cluster.Flushing,
 		cluster.Balanced, cluster.Tried, cluster.ViewFresh:
 		return slog.LevelInfo
 	}
