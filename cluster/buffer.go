@@ -74,26 +74,29 @@ func (l *Loop) keepsBuffer(h *hold) bool {
 	return passes && !l.mustLeave(h)
 }
 
-// collectLeftover takes the buffer that the returned run r has left, or has been stopped too early to take.
+// collectLeftover takes the buffer and the losses that the returned run r has left, or has been stopped too early to take.
 func (h *hold) collectLeftover(r *run) {
+	h.lostAtStop = r.guard.TakeLost()
 	if left := r.guard.TakeLeftover(); left != nil {
 		h.leftover = &leftover{left, r.spec}
 	}
 }
 
-// passLeftover gives the buffer of the last run to r, unless another edit has changed what the resource reads.
+// passLeftover gives r the losses of the last run, and its buffer unless another edit has changed what the resource reads.
 func (h *hold) passLeftover(r *run) {
 	if h.leftover != nil && readSame(h.leftover.spec, r.spec) {
 		r.guard.PutLeftover(h.leftover.Leftover)
 		h.leftover = nil
 	}
 	h.discardLeftover()
+	r.guard.AddLost(h.lostAtStop)
 }
 
 // discardLeftover gives up the buffer of the last run, if the hold has one.
 func (h *hold) discardLeftover() {
 	if h.leftover != nil {
 		h.leftover.Discard()
+		h.lostAtStop += h.leftover.Count
 		h.leftover = nil
 	}
 }

@@ -1,10 +1,13 @@
 package cluster_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/stall"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 func TestOnlyALongFlushIsAnnounced(t *testing.T) {
@@ -25,4 +28,42 @@ func TestOnlyALongFlushIsAnnounced(t *testing.T) {
 			}
 		}
 	})
+}
+
+// losingRunner runs feeds that have 7 messages at each stop, and can't deliver them.
+type losingRunner struct{ bufferingRunner }
+
+func (r *losingRunner) Run(ctx context.Context, c cluster.Claim) error {
+	guard := stall.FindGuard(ctx)
+	guard.SetJudge(func() stall.Verdict { return stall.Stay })
+	guard.TakeLeftover()
+	if lost := guard.TakeLost(); lost > 0 {
+		r.record("lost %d", lost)
+	}
+	if <-ctx.Done(); !guard.FindStop().KeepsBuffer {
+		guard.AddLost(7)
+		return nil
+	}
+	r.atStop()
+	guard.PutLeftover(&stall.Leftover{Count: 7, Discard: func() {}})
+	return times.Sleep(c.Held, time.Second)
+}
+
+func TestTheNextRunLearnsWhatAStopHasLost(t *testing.T) {
+	for name, c := range map[string]struct{ edit, meanwhile, want string }{
+		"an edit of the source":              {`{"url":"b"}`, "", "lost 7"},
+		"an edit of the sink":                {`{"sink":2}`, `{"sink":3}`, ""},
+		"of the sink and then of the source": {`{"sink":2}`, `{"url":"b"}`, "lost 7"},
+	} {
+		r := &losingRunner{}
+		playMoves(t, func(m *moveRig) {
+			own := m.heldBy("a", 1)
+			r.atStop = func() { m.putAll(own, c.meanwhile) }
+			m.putAll(own, c.edit)
+			time.Sleep(10 * time.Second)
+			if got := r.describeEvents(); got != c.want {
+				t.Errorf("%s: want %q, got %q", name, c.want, got)
+			}
+		}, func(_ *rigNode, config *cluster.Config) { config.Runners["x"] = r })
+	}
 }

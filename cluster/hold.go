@@ -36,6 +36,7 @@ type hold struct {
 	retry         *retryState // may be shared: modify it through mutableRetry
 	move          *move       // the queued or begun hand-off; nil: none
 	leftover      *leftover   // the buffer of the last run, until the next one starts; usually nil
+	lostAtStop    int         // messages that the stop of the last run has discarded
 	stored        storedState
 
 	specChanged    bool // a newer valid spec is waiting for the run to end

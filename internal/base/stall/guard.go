@@ -18,6 +18,7 @@ type Guard struct {
 	stop     atomic.Pointer[Stop]
 	leftover atomic.Pointer[Leftover]
 	health   atomic.Pointer[Health]
+	lost     atomic.Int64 // see AddLost
 }
 
 // GuardKey is the key under which the contexts of a run have its *Guard.

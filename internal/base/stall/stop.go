@@ -30,6 +30,7 @@ func (g *Guard) FindStop() Stop {
 // Leftover has the undelivered messages of a run, on their way to the next one.
 type Leftover struct {
 	Messages any    // opaque to the node
+	Count    int    // of those that are not gaps
 	Discard  func() // accounts for their loss if no run takes them; it must not block
 }
 
@@ -42,4 +43,20 @@ func (g *Guard) TakeLeftover() *Leftover {
 		return nil
 	}
 	return g.leftover.Swap(nil)
+}
+
+// AddLost counts n messages that a stop has discarded. The node passes the count to its next run of the resource, which
+// shows the loss. g may be nil.
+func (g *Guard) AddLost(n int) {
+	if g != nil {
+		g.lost.Add(int64(n))
+	}
+}
+
+// TakeLost returns the count of AddLost, and resets it. g may be nil.
+func (g *Guard) TakeLost() int {
+	if g == nil {
+		return 0
+	}
+	return int(g.lost.Swap(0))
 }

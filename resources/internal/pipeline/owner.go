@@ -8,6 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/sink"
@@ -19,7 +20,7 @@ type owner Feed
 var (
 	errBufferFull     = errors.New("the sink is too slow, and the buffer is full; repair the sink, or remove buffer.max_bytes and buffer.max_messages")
 	errFullWithoutCPU = errors.New("the buffer is full, and the node lacks CPU time; give it more CPU or add nodes, and check the sink")
-	errStopped        = errors.New("the resource had to stop before the sink accepted them")
+	errStopped        = errors.New("the resource had to stop before the sink accepted them; repair a failing sink before you stop its feed, and raise --drain-timeout for a slow one")
 )
 
 // Size implements sink.Owner.
@@ -91,6 +92,7 @@ func (o *owner) Dropped(reason string, n int) {
 		o.discarded.Add(int32(n))
 	default:
 		(*Feed)(o).ShowDiscardedAsLost(n)
+		stall.FindGuard(o.ctx).AddLost(n)
 	}
 }
 

@@ -175,6 +175,8 @@ func (s *status) refresh() {
 	}
 	if !s.closed {
 		s.notices.SetLoss(t.lost, s.describeLoss())
+	}
+	if !s.closed && s.condition.State != "" { // otherwise the run's first condition shows the trouble
 		s.publishCondition()
 	}
 }

@@ -30,15 +30,19 @@ func (f *Feed) CloseBuffer(completeUntil *time.Time) {
 	if f.config.FindPlace != nil {
 		kept.place = f.config.FindPlace(f.limitToFailure(f.Position()))
 	}
-	stall.FindGuard(f.ctx).PutLeftover(&stall.Leftover{Messages: kept, Discard: func() {
+	stall.FindGuard(f.ctx).PutLeftover(&stall.Leftover{Messages: kept, Count: left.Count(), Discard: func() {
 		f.kind.Meter.Drop(f.key.Kind, metrics.DropStopped, left.Count())
 		f.Log(slog.LevelWarn, "messages lost", "count", left.Count(), "err", errStopped)
 	}})
 }
 
-// restoreLeftover queues the messages that the last run has left to this one.
+// restoreLeftover shows the messages that the last run's stop has lost, and queues those that it has left to this run.
 func (f *Feed) restoreLeftover() {
-	left := stall.FindGuard(f.ctx).TakeLeftover()
+	guard := stall.FindGuard(f.ctx)
+	if lost := guard.TakeLost(); lost > 0 {
+		f.status.addTrouble(lost, errStopped) // the last run has logged and counted them
+	}
+	left := guard.TakeLeftover()
 	if left == nil {
 		return
 	}
