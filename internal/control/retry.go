@@ -95,7 +95,7 @@ const (
 	// RestartTimeout is how long a run may take to stop, unless it reports StateStopping. It is below the HTTP server's
 	// write timeout.
 	RestartTimeout = 25 * time.Second
-	// StateStopping is the reported state of a command in its grace period.
+	// StateStopping is the reported state of a command in its grace period, and of a feed that delivers its buffer.
 	StateStopping = "stopping"
 	// restartPoll is the interval at which Restart reads the claim.
 	restartPoll = 100 * time.Millisecond
@@ -180,7 +180,7 @@ func (c *Client) requestRestart(ctx context.Context, before *Resource, timeout *
 		if err != nil || r.Epoch > epoch {
 			return Restart{r.Holder, r.Epoch}, err
 		}
-		if r.State == StateStopping && !r.isStuck() {
+		if r.isStopping() {
 			timeout.Reset(RestartTimeout)
 		}
 	}
