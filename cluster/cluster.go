@@ -199,6 +199,8 @@ type Arrival struct {
 	Gap   Duration  `json:"gap,omitempty"`  // downtime until the claim was written; the runner starts milliseconds later
 	// GapUnknown means that there was a gap of unknown length; Gap is 0.
 	GapUnknown bool `json:"gap_unknown,omitempty"`
+	// Idle means that the resource was handed off while it had no run for a reason of its own; Gap is 0.
+	Idle bool `json:"idle,omitempty"`
 }
 
 // Values of Arrival.Cause.

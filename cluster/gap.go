@@ -38,6 +38,20 @@ func (g gap) length(now Instant) time.Duration {
 	return -1
 }
 
+// markIdle records that h has no run for a reason of its own: it waits after a failure, is done, or has a refused spec.
+// That time is no downtime of the move that brought it here, or of the next. Otherwise one resource that is broken for
+// a day would give a drain of 0.2 s the downtime of a day. Its runner still learns when it last ran.
+func (h *hold) markIdle() { h.isIdle, h.gapStartAt = true, 0 }
+
+// measureDowntime returns the downtime that the last move of h has caused up to now, or -1 if there is none or it is
+// unknown.
+func (h *hold) measureDowntime(now Instant) time.Duration {
+	if h.isIdle {
+		return min(h.gap.length(now), time.Duration(h.initialClaim.Gap))
+	}
+	return h.gap.length(now)
+}
+
 // loss records how a resource lost its runner. It may be shared, and is never changed.
 type loss struct {
 	node        string     // the lost holder; empty if the claim was released or the holder is unknown

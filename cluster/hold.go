@@ -39,6 +39,7 @@ type hold struct {
 	lostAtStop    int         // messages that the stop of the last run has discarded
 	stored        storedState
 
+	isIdle         bool // see markIdle; set until a run has opened
 	specChanged    bool // a newer valid spec is waiting for the run to end
 	retried        bool // an operator's retry is waiting for the next run
 	lastGoodRead   bool // the store was checked for a last valid spec
@@ -147,6 +148,7 @@ func (h *hold) onClaim(v *ClaimValue, now Instant) {
 	switch {
 	case v.From != "":
 		h.change, h.complete, h.gap = ChangeHandOff, v.Complete, gap{wall: v.Stopped, unknown: v.GapUnknown}
+		h.isIdle = v.Idle
 	case h.change != ChangeAdopted || v.Cause == CauseNew:
 	case v.Cause == "" || v.GapUnknown:
 		h.gap = gap{unknown: true}
@@ -193,8 +195,9 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 	h.retried = h.retried || (restart || h.refused.state == stateQuarantined) && sameWork(h.spec, spec)
 	h.specChanged = h.specChanged || h.run != nil && (restart || !sameWork(h.spec, spec))
 	h.spec, h.specRev = spec, rev
-	h.refused = refusal{}
-	h.retry = &emptyRetryState
+	past := h.retry.lastCondition
+	h.refused, h.retry = refusal{}, &emptyRetryState
+	h.keepErrorOverRetry(past)
 	h.warning = err
 }
 
@@ -335,8 +338,10 @@ func (l *Loop) advanceStopped(h *hold, now Instant) {
 	case h.refused.state == stateInvalid && h.spec == nil && !h.lastGoodRead:
 		l.readLastGood(h)
 	case h.isBlocked():
+		h.markIdle()
 		l.passOnRefused(h, now)
 	case now < h.retry.retryAt:
+		h.markIdle()
 	case l.waitsForMove(h): // a new run would only be stopped again
 	case h.epoch <= h.spentEpoch, l.isInherited(h.lease):
 		l.rewriteClaim(h)
@@ -568,8 +573,8 @@ func (l *Loop) handOff(h *hold) {
 func (l *Loop) handOffValue(h *hold) ClaimValue {
 	v := ClaimValue{Node: h.move.to.id, From: l.cfg.Self.ID}
 	v.Stopped, v.Complete = h.stopTimes(l.cfg.Clock())
-	v.Arrival = Arrival{Since: wallClock(), Cause: h.move.cause, GapUnknown: h.gap.unknown}
-	if v.Stopped != nil && v.Cause != "" && !v.GapUnknown {
+	v.Arrival = Arrival{Since: wallClock(), Cause: h.move.cause, GapUnknown: h.gap.unknown, Idle: h.isIdle}
+	if v.Stopped != nil && v.Cause != "" && !v.GapUnknown && !v.Idle {
 		// The history computes the stop time as Since minus Gap, so both derive from one clock reading.
 		v.Gap = Duration(max(v.Since.Sub(*v.Stopped), 0).Round(time.Millisecond))
 	}

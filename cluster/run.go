@@ -235,7 +235,7 @@ func (l *Loop) startRun(h *hold, now Instant) {
 		claim.Complete = *h.complete
 	}
 	_, opens := runner.(Opener)
-	if gap := h.gap.length(now); opens && gap >= 0 {
+	if gap := h.gap.length(now); opens && gap >= 0 && !h.isIdle {
 		l.trackOpening(h, now.Add(-gap), now)
 	}
 	if opens && h.gap != (gap{}) {
@@ -252,7 +252,7 @@ func (l *Loop) startRun(h *hold, now Instant) {
 		r.err = runner.Run(&r.ctx, claim)
 	}()
 	// Emit only after the start: the lease already counts the run, and Observe may be slow.
-	l.emit(Event{Type: Started, Key: h.key, Epoch: h.epoch, Reason: claim.Change, Gap: h.gap.length(now)})
+	l.emit(Event{Type: Started, Key: h.key, Epoch: h.epoch, Reason: claim.Change, Gap: h.measureDowntime(now)})
 	if h.warning != nil {
 		l.emit(Event{Type: Overlooked, Key: h.key, Err: h.warning})
 	}
@@ -324,6 +324,7 @@ func (l *Loop) onRunReturned(r *run, now Instant) {
 	if r.openAt.Load() != 0 {
 		h.downSince = nil
 	}
+	h.isIdle = h.isIdle && h.downSince != nil
 	cause := r.endCause
 	r.cancel(nil)
 	r.cancelHeld(nil)
@@ -342,6 +343,8 @@ func (l *Loop) onRunReturned(r *run, now Instant) {
 		h.complete = c.Complete
 		if c.Err != nil && !errors.Is(cause, ErrChanged) {
 			h.mutableRetry().lastCondition = c
+		} else {
+			h.keepErrorOverRetry(c)
 		}
 	}
 	if cause == nil && !h.specChanged { // with specChanged, the outcome belongs to an older spec

@@ -202,6 +202,14 @@ func (t *retryState) forgetFailures() {
 	t.failures, t.err, t.delay = 0, nil, 0
 }
 
+// keepErrorOverRetry passes the failed attempt c on to the run that an operator's retry starts, without its backoff. A
+// retry cures nothing by itself, so that run shows the error until an attempt has worked. c may be nil.
+func (h *hold) keepErrorOverRetry(c *Condition) {
+	if h.retried && c != nil && c.Err != nil && c.Attempts > 0 {
+		h.mutableRetry().lastCondition = &Condition{State: c.State, Err: c.Err, Attempts: 1}
+	}
+}
+
 // findStall returns what the hold's run has reported about its deliveries, or the zero value.
 func (h *hold) findStall() stall.Error { return stall.Find(h.condition().Err) }
 

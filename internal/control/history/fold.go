@@ -277,6 +277,8 @@ func (tl *timeline) claimGap(was resource, c cluster.ClaimValue) int32 {
 	// A listing may show only a later hand-off, whose gap is not that after the holder's end.
 	skipped := tl.relisting && c.From != "" && was.holder != nodeName{} && c.Cause != cluster.CauseLeaving && tl.hasEnded(was)
 	switch {
+	case c.Idle && !skipped:
+		return noGap
 	case c.GapUnknown || skipped:
 		return unknownGap
 	case c.Since.IsZero() || c.Cause == cluster.CauseNew:

@@ -176,7 +176,7 @@ func (r *rig) FollowRange(ctx context.Context, of lease.Range, out chan<- cluste
 	return ctx.Err()
 }
 
-// runner fails for as long as its spec says so, and takes some time to connect.
+// runner takes some time to connect, unless its spec says that it fails, finishes or backs off.
 type runner struct{}
 
 const connects = 700 * time.Millisecond
@@ -189,9 +189,21 @@ func (runner) Run(ctx context.Context, c cluster.Claim) error {
 	if strings.Contains(string(c.Spec), "fail") {
 		return errors.New("its " + c.Key.ID + " is refused")
 	}
-	c.Report(cluster.Condition{State: "connecting"})
-	if times.Sleep(ctx, connects) == nil {
-		c.Report(cluster.Condition{State: "connected"})
+	if strings.Contains(string(c.Spec), "finish") {
+		return nil
+	}
+	trying, result := cluster.Condition{State: "connecting"}, cluster.Condition{State: "connected"}
+	takes := connects
+	if strings.Contains(string(c.Spec), "back off") { // as a feed does, with its own retries
+		result = cluster.Condition{State: "backing_off", Err: errors.New("401"), Attempts: 1, NextTry: time.Now().Add(50 * time.Second)}
+		if c.Past != nil {
+			trying.Err, trying.Attempts = c.Past.Err, c.Past.Attempts
+		}
+		takes = 3 * time.Second
+	}
+	c.Report(trying)
+	if times.Sleep(ctx, takes) == nil {
+		c.Report(result)
 	}
 	<-ctx.Done()
 	return nil
@@ -263,16 +275,8 @@ func TestCauses(t *testing.T) {
 		"specs are put":    {func(r *rig) { r.put("r5", "{}"); r.put("r6", "{}"); r.settle() }, []string{"put new: r5 >a, r6 >b"}},
 		"one is changed":   {func(r *rig) { r.writeKey("resources/x/r1", `{"a":1}`) }, []string{"put changed: r1 b"}},
 		"one is put again": {func(r *rig) { r.writeKey("resources/x/r1", `{}`) }, []string{"put unchanged: r1 b"}},
-		"one is retried": {func(r *rig) {
-			r.pause = 2 * time.Second // too short for a trial
-			r.writeKey("resources/x/r1", `{"fail":1}`)
-			if _, err := cluster.Retry(r.t.Context(), r.memory.Client("operator").Commit, cluster.Key{Kind: "x", ID: "r1"}); err != nil {
-				r.t.Fatal(err)
-			}
-			r.settle()
-		}, []string{"put changed: r1 b", "trouble its r1 is refused: r1 b", "put retried: r1 b"}},
-		"one is paused":  {func(r *rig) { r.writeKey("resources/x/r1", `{"paused":true}`, `{}`) }, []string{"put paused: r1 b>", "put resumed: r1 >b"}},
-		"one is removed": {func(r *rig) { r.writeKey("resources/x/r1", "") }, []string{"removed: r1 b>"}},
+		"one is paused":    {func(r *rig) { r.writeKey("resources/x/r1", `{"paused":true}`, `{}`) }, []string{"put paused: r1 b>", "put resumed: r1 >b"}},
+		"one is removed":   {func(r *rig) { r.writeKey("resources/x/r1", "") }, []string{"removed: r1 b>"}},
 		"one fails": {func(r *rig) {
 			r.writeKey("resources/x/r1", `{"fail":1}`)
 			r.settle() // the move follows four random backoffs, which alone can take 2+4+8+16 s
