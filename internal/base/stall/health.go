@@ -16,9 +16,12 @@ const (
 	failing
 )
 
+// SilenceProof is how long a run must go without an error, if nothing else shows that its earlier failure has ended.
+const SilenceProof = time.Minute
+
 // proofTimes has how long a run must show a sign before its earlier failures are forgotten. A handler that reports
 // success and fails at once must still back off. An attempt to connect can take minutes, as when packets are dropped.
-var proofTimes = [...]time.Duration{working: 5 * time.Second, silent: time.Minute, opening: 5 * time.Minute}
+var proofTimes = [...]time.Duration{working: 5 * time.Second, silent: SilenceProof, opening: 5 * time.Minute}
 
 // findSign returns what a report says. An unknown state says nothing: "logging in" and "streaming" look alike.
 func findSign(state string, err error) sign {

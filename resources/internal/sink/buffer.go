@@ -103,6 +103,7 @@ type Buffer[T any] struct {
 	undelivered   *Leftover         // what the end of the run has cut off, or nil
 	sendErr       error             // error of the last send attempt, or nil
 	rejectionErr  error             // why rejected messages are waiting, or nil
+	pastErr       error             // the sink's error in the previous run; see inheritError
 	outage        *outage           // nil unless the sink has had an error within outageCheckInterval
 	sinkTest      *sinkTest         // see judgeMove; usually nil
 	connCondition cluster.Condition // condition of the connection, as set by Show
@@ -122,15 +123,13 @@ var ErrFull = errors.New("the sink is too slow: the buffer is full (buffer.on_fu
 
 var errClosed = errors.New("the run has ended")
 
-// Open opens the sink described by to. It must be called before any other method. An error inherited from the previous
-// run stays in the condition until the first send attempt. The Buffer also judges the run's optional moves (move.go).
+// Open opens the sink described by to. It must be called before any other method. The Buffer also judges the run's
+// optional moves (move.go).
 //
 // spec is nil for a resource whose source can wait. Its Push never blocks, and it calls Flush after each batch.
 func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, owner Owner[T]) {
 	b.spec, b.owner, b.held = spec, owner, c.Held
-	if c.Past != nil && c.Past.Attempts > 0 {
-		b.connCondition.Err, b.connCondition.Attempts = c.Past.Err, c.Past.Attempts
-	}
+	b.inheritError(c.Past)
 	if run := sample.From(c.Held); run != nil {
 		to = Spec{&sampleSpec{targetSpec: to.resolved(), run: run}}
 	}

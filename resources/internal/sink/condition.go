@@ -9,6 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/control"
 )
 
@@ -20,6 +21,27 @@ var errLagging = fmt.Errorf("the sink is %w: messages wait for more than %s; che
 // MaxWait returns how long a message can wait for the sink while the condition shows no error.
 func (b *Buffer[T]) MaxWait() time.Duration {
 	return lagLimit + time.Duration(b.Sink.spec.Batch.Linger)
+}
+
+// inheritError keeps the error of the previous run, if it had one, in the condition: a move cures nothing by itself. An
+// error of the source stays until the next attempt to connect ends. One of the sink stays until the next attempt to
+// send, or for stall.SilenceProof if there is nothing to send.
+func (b *Buffer[T]) inheritError(past *cluster.Condition) {
+	switch {
+	case past == nil:
+	case past.Attempts > 0:
+		b.connCondition.Err, b.connCondition.Attempts = past.Err, past.Attempts
+	case past.State == control.StateSinkBlocked:
+		b.pastErr = fmt.Errorf("no message has been sent since the sink failed: %w", past.Err)
+		limit.AfterFunc(b.held, stall.SilenceProof, func() {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			if b.pastErr != nil && !b.closed {
+				b.pastErr = nil
+				b.reportCondition()
+			}
+		})
+	}
 }
 
 // Show sets the condition of the connection. Errors of the sink are reported only while the source works: the state is
@@ -47,8 +69,8 @@ func (b *Buffer[T]) ShowTrying(state string, reason error) {
 func (b *Buffer[T]) recordAttempt(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if err != nil || b.sendErr != nil {
-		b.sendErr = err
+	if err != nil || b.sendErr != nil || b.pastErr != nil {
+		b.sendErr, b.pastErr = err, nil
 		b.openOutage().recordResult(b.Sink, err)
 		b.reportCondition()
 	}
@@ -110,6 +132,9 @@ func (b *Buffer[T]) reportCondition() {
 		}
 	} else if sinkErr != nil {
 		c.Err = b.warnOfBuffer(c.Err)
+	}
+	if c.Err == nil {
+		c.Err = b.pastErr
 	}
 	b.owner.Report(c)
 }

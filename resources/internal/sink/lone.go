@@ -33,7 +33,7 @@ type loneMessage[T any] struct {
 // findGroup returns the writeGroup for a message that is being pushed, or nil if the message needs a delivery. The
 // caller holds b.mu.
 func (b *Buffer[T]) findGroup() *writeGroup {
-	if b.delivering || b.lone != nil || len(b.queue) > 0 || b.sendErr != nil || b.heldBytes > maxGroupBytes {
+	if b.delivering || b.lone != nil || len(b.queue) > 0 || b.sendErr != nil || b.pastErr != nil || b.heldBytes > maxGroupBytes {
 		return nil
 	}
 	if b.spec == nil || !b.spec.admits(minGroupedMessages, minGroupedBytes) {

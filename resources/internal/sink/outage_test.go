@@ -129,3 +129,39 @@ func TestWhichAttemptsAreUnanswered(t *testing.T) {
 		set.clients.Close()
 	}
 }
+
+// A feed whose sink has failed in its previous run isn't healthy just because it has connected.
+func TestSinkErrorOutlastsAMove(t *testing.T) {
+	for name, test := range map[string]struct {
+		result error // of the sink
+		pushes bool
+		want   string // the end of the error afterwards
+	}{
+		"the sink still fails": {errors.New("still 503"), true, "still 503"},
+		"the sink works":       {nil, true, "<nil>"},
+		"nothing is sent":      {nil, false, "no message has been sent since the sink failed: 503"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			v := &gatedStdout{dropped: map[string]int{}}
+			set := NewSet(Options{Receive: func(context.Context, Message) error { return test.result }})
+			past := &cluster.Condition{State: control.StateSinkBlocked, Err: errors.New("503")}
+			v.buffer.Open(set, readSpec(t, `{"type": "receive"}`), &BufferSpec{}, cluster.Claim{Held: t.Context(), Past: past}, v)
+			defer v.buffer.Close(nil)
+			for _, state := range []string{control.StateConnecting, control.StateConnected} {
+				v.buffer.Show(cluster.Condition{State: state})
+				if err := v.readErrorAfter(10 * time.Second); !errors.Is(err, past.Err) {
+					t.Errorf("%s: the error is %v while it is %s, want that of the previous run", name, err, state)
+				}
+			}
+			if test.pushes {
+				_ = v.buffer.Push(t.Context(), "m") // it has room
+			}
+			if got := fmt.Sprint(v.readErrorAfter(10 * time.Second)); !strings.HasSuffix(got, test.want) {
+				t.Errorf("%s: the error is %s, want %s", name, got, test.want)
+			}
+			if err := v.readErrorAfter(stall.SilenceProof); (err == nil) != (test.result == nil) {
+				t.Errorf("%s: the error is %v a minute later", name, err)
+			}
+		})
+	}
+}
