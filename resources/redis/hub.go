@@ -276,6 +276,7 @@ type hubConn struct {
 	// confirmation for the topic is stale.
 	unsubscribing map[topic]int
 	openedAt      time.Time
+	isBehind      bool // the last ping was refused because the server may miss messages, and none has arrived since
 }
 
 // enqueue queues c and wakes the write loop.
@@ -302,7 +303,7 @@ func (h *hub) connect(ctx context.Context) *pipeline.Failure {
 	})
 }
 
-// dial connects and checks with a PING that the server accepts commands.
+// dial connects and checks with a PING that the server accepts the connection.
 func (h *hub) dial(ctx context.Context) (*redisconn.Conn, error) {
 	conn, err := h.dialer.DialAt(ctx, &h.target, h.hubKey.addr, time.Duration(h.ping.Timeout))
 	if err != nil {
@@ -310,7 +311,7 @@ func (h *hub) dial(ctx context.Context) (*redisconn.Conn, error) {
 	}
 	unbind := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer unbind()
-	if _, err := conn.Do("PING"); err != nil { // report a missing password once, instead of for each subscription
+	if _, err := conn.Ping(); err != nil { // report a missing password once, instead of for each subscription
 		_ = conn.Close()
 		return nil, fmt.Errorf("connect to %s: %w", conn.Addr, err)
 	}
@@ -396,7 +397,7 @@ func (h *hub) readLoop(l *hubConn) error {
 			err = h.handleErrorReply(l, err)
 		case err != nil:
 		case isPush && p.isMessage():
-			h.dispatch(p, l.conn.Addr)
+			h.dispatch(l, p)
 		default:
 			err = h.handleReply(l, p)
 		}
@@ -456,11 +457,12 @@ func (p push) topic() topic {
 // may have disconnected; only the reply to a later ping proves otherwise. The caller holds h.mu.
 func (h *hub) isLagging() bool { return h.owner != nil && h.owner.out.LastBlocked().After(h.pingedAt) }
 
-// dispatch passes a message from the server at addr to all subscribers of its topic. A message that precedes the
+// dispatch passes a message that has arrived on l to all subscribers of its topic. A message that precedes the
 // confirmation was sent for an earlier subscription. It is skipped, because it lies within the gap that the confirmation
 // ends.
-func (h *hub) dispatch(p push, addr string) {
+func (h *hub) dispatch(l *hubConn, p push) {
 	h.mu.Lock()
+	h.endGaps(l)
 	var subs []*subscription
 	if t := p.topic(); h.live[t] {
 		subs = h.topics[t]
@@ -468,7 +470,7 @@ func (h *hub) dispatch(p push, addr string) {
 	i := item{channel: p.channel, pattern: p.pattern, data: p.data, since: h.pingedAt}
 	h.mu.Unlock()
 	for _, s := range subs {
-		if s.takesChannel(p.channel, addr) {
+		if s.takesChannel(p.channel, l.conn.Addr) {
 			s.feed.handleMessage(i)
 		}
 	}
@@ -487,10 +489,7 @@ func (h *hub) handleReply(l *hubConn, p push) error {
 		return err
 	}
 	if c.verb == verbPing {
-		h.pingedAt = c.at
-		if c.answered != nil {
-			close(c.answered)
-		}
+		h.recordPong(l, c, nil)
 	}
 	if subs := h.topics[c.topic]; c.verb == verbSubscribe {
 		if p.topic() != c.topic {
@@ -512,11 +511,12 @@ func (h *hub) handleReply(l *hubConn, p push) error {
 func (h *hub) handleErrorReply(l *hubConn, cause error) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c, err := l.popAwaited()
-	if err != nil || c.verb == verbPing {
+	switch c, err := l.popAwaited(); {
+	case err != nil:
 		return cause
-	}
-	if c.verb == verbSubscribe && l.unsubscribing[c.topic] == 0 {
+	case c.verb == verbPing:
+		h.recordPong(l, c, cause)
+	case c.verb == verbSubscribe && l.unsubscribing[c.topic] == 0:
 		h.refuseTopic(c.topic, cause)
 	}
 	return nil

@@ -44,6 +44,19 @@ func (c *Conn) Do(command string, args ...any) (any, error) {
 	return reply, c.explainError(err)
 }
 
+// Ping checks that the server responds, and accepts the connection and its login. Any other error reply proves that too,
+// and is returned as refusal: a server that can't save its snapshot refuses PING, but still serves reads and channels.
+func (c *Conn) Ping() (refusal, err error) {
+	if _, refusal = c.Do("PING"); Code(refusal) == "" || IsLogin(refusal) {
+		return nil, refusal
+	}
+	// A server that turns a connection away, as at maxclients, closes it after its error.
+	if _, err := c.Do("PING"); err != nil && Code(err) == "" {
+		return nil, refusal
+	}
+	return refusal, nil
+}
+
 // Receive returns the next reply or pushed message. Errors are the same as for Do.
 func (c *Conn) Receive() (any, error) {
 	reply, err := c.ConnWithTimeout.Receive()

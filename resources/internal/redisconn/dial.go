@@ -17,6 +17,7 @@
 package redisconn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -155,8 +156,8 @@ func (d *Dialer) handshake(ctx context.Context, t *Target, plain net.Conn, l dia
 		}
 	}
 	if l.ping {
-		if _, err := c.Do("PING"); err != nil && (Code(err) == "" || Code(err) == "LOADING") {
-			return nil, err
+		if refusal, err := c.Ping(); err != nil || Code(refusal) == "LOADING" { // another member serves at once
+			return nil, cmp.Or(err, refusal)
 		}
 	}
 	return c, nil

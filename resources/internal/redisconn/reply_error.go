@@ -59,6 +59,9 @@ func IsLogin(err error) bool {
 	return errors.As(toReplyError(err), &reply) && (reply.login || reply.Code == "NOAUTH")
 }
 
+// IsBehind reports whether err means that the server may lack data and messages: it is loading, or has lost its master.
+func IsBehind(err error) bool { return Code(err) == "LOADING" || Code(err) == "MASTERDOWN" }
+
 // Moved returns the address (host:port) in a cluster's MOVED redirect. from is the address of the server that replied.
 func Moved(err error, from string) (addr string, ok bool) {
 	addr, asking := Elsewhere(err, from)
