@@ -20,7 +20,7 @@ func (s *Stream) checkIdentity(ctx context.Context, nc *nats.Conn, info *jetstre
 	if recreated {
 		err = fmt.Errorf("stream %s was recreated, and the old stream's messages after %d are lost: %w", s.spec.Stream, s.last, eventlog.ErrAnother)
 	} else if err == nil {
-		err = s.checkRewind(ctx, nc, info.State)
+		err = s.checkRewind(ctx, nc, info)
 	}
 	if errors.Is(err, eventlog.ErrAnother) {
 		s.mu.Lock()
@@ -32,11 +32,11 @@ func (s *Stream) checkIdentity(ctx context.Context, nc *nats.Conn, info *jetstre
 
 // checkRewind returns a *RewindError if the stream has lost messages at its end. Their sequences then go to
 // new messages, which are later than all that the reader has seen. It searches for the first of those, and needs one
-// request at most if the last message that was seen is still there.
-func (s *Stream) checkRewind(ctx context.Context, nc *nats.Conn, state jetstream.StreamState) error {
+// request at most if the last message that was seen is still there. For a mirror, see awaitRefetch.
+func (s *Stream) checkRewind(ctx context.Context, nc *nats.Conn, info *jetstream.StreamInfo) error {
 	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
-	seen := s.checkpoint
+	seen, state := s.checkpoint, info.State
 	kept, hasNews := min(seen.LastSeq, state.LastSeq), !seen.SeenAt.IsZero() && state.LastTime.After(seen.SeenAt)
 	for low, high, at := max(state.FirstSeq, 1), kept, kept; hasNews && low <= high; at = low + (high-low)/2 {
 		switch m, err := s.getMessage(ctx, nc, getRequest{Seq: at, Next: ">"}); {
@@ -50,8 +50,13 @@ func (s *Stream) checkRewind(ctx context.Context, nc *nats.Conn, state jetstream
 			low = m.Seq + 1
 		}
 	}
-	if kept == seen.LastSeq {
+	switch {
+	case kept == seen.LastSeq && s.refetchFrom > 0:
+		return s.checkRefetched(ctx, nc)
+	case kept == seen.LastSeq:
 		return nil
+	case kept == state.LastSeq && info.Config.Mirror != nil:
+		return s.awaitRefetch(kept)
 	}
 	return &RewindError{Stream: s.spec.Stream, Kept: kept, Seen: seen.LastSeq}
 }
@@ -67,7 +72,7 @@ func (s *Stream) isRecreated(ctx context.Context, info *jetstream.StreamInfo) (b
 	case state.Msgs > 0 && state.FirstSeq <= seen.LastSeq:
 		return state.FirstTime.After(seen.LastTime), nil
 	case state.LastSeq < seen.LastSeq:
-		return true, nil
+		return info.Config.Mirror == nil, nil // the messages that a mirror fetches will tell
 	}
 	// No message is left to compare, so none can be repeated either. A stream's consumers are deleted with it.
 	_, _, err := s.lookupConsumer(ctx)
@@ -101,4 +106,5 @@ func (s *Stream) adoptStream(info *jetstream.StreamInfo, delivered uint64) {
 func (s *Stream) recordNewest(seq uint64, at time.Time) {
 	c := &s.checkpoint
 	c.LastSeq, c.LastTime, c.SeenAt = max(c.LastSeq, seq), times.Later(c.LastTime, at), times.Later(c.SeenAt, at)
+	s.seenEnd.Store(c.LastSeq)
 }

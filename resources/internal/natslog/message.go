@@ -97,6 +97,9 @@ func (s *Stream) Get(ctx context.Context, ref string) (events.Event, error) {
 		return events.Event{}, err
 	}
 	m, err := s.getMessage(ctx, nc, getRequest{Seq: uint64(at.Rev)})
+	if m == nil && err == nil {
+		m, err = s.getRefetched(ctx, nc, uint64(at.Rev))
+	}
 	if err != nil {
 		return events.Event{}, err
 	}

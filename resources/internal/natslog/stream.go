@@ -16,6 +16,7 @@
 //   - Messages deleted before they were read are reported as a gap, and only once if the caller stores the
 //     checkpoint. With subjects or in a mirror, so is the deletion of messages that the reader had no chance to see.
 //   - A recreated stream counts as a different log. So does one that has lost its last messages, from there on.
+//     A mirror can fetch those again, so the reader returns an error until it knows what the mirror has got.
 //   - A deleted consumer is recreated at the position. A consumer that drm did not create is never modified.
 //   - A missing permission is reported immediately.
 //   - Reads go to the stream's leader, because a lagging replica would report messages that it has not seen yet as
@@ -29,6 +30,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -87,6 +89,9 @@ type Stream struct {
 	expectedFrom uint64    // the lowest sequence that an expected message may have
 	isMirror     bool      // the stream has the sequences of another, with holes for what that lacks or a filter omits
 	lostConsumer bool      // the consumer had to be created again for the session that is opening
+
+	refetchFrom uint64        // the first sequence that a mirror has lost and is fetching again, or 0
+	seenEnd     atomic.Uint64 // checkpoint.LastSeq, for Get
 
 	// Settings of the consumer; see adoptLimits.
 	subjects        []string
@@ -148,7 +153,8 @@ func (s *Stream) Resume(after events.Position, from Checkpoint, owner string) {
 	s.last, s.ready, s.loss, s.owner = uint64(after.Rev), nil, nil, owner
 	s.checkpoint = from.ForgetRead()
 	s.checkpoint.Consume(s.last)
-	s.expectedFrom = s.checkpoint.Consumed + 1
+	s.expectedFrom, s.refetchFrom = s.checkpoint.Consumed+1, 0
+	s.seenEnd.Store(from.LastSeq)
 }
 
 // Next blocks until events are available, and returns between one and limit of them in stream order. It may return
