@@ -84,10 +84,17 @@ func (sock *socket) shakeHands(url string, header http.Header, subprotocols []st
 	limit.FindProcessor(sock.ctx).Run(sock.ctx, func() {
 		ctx := limit.WithConnectTimeout(sock.connector.Bind(sock.ctx), time.Duration(sock.spec.HandshakeTimeout), os.ErrDeadlineExceeded)
 		defer ctx.Cancel()
-		conn, resp, err = sock.newDialer(subprotocols, opened).DialContext(ctx, url, header)
-		if *opened != nil && !(*opened).endHandshake() || err != nil && fence.Ended(ctx) {
-			conn, resp, err = nil, nil, context.Cause(ctx)
-		}
+		conn, err = egress.Redial(func() (conn *websocket.Conn, err error) {
+			if *opened != nil {
+				(*opened).release()
+				*opened = nil
+			}
+			conn, resp, err = sock.newDialer(subprotocols, opened).DialContext(ctx, url, header)
+			if *opened != nil && !(*opened).endHandshake() || err != nil && fence.Ended(ctx) {
+				conn, resp, err = nil, nil, context.Cause(ctx)
+			}
+			return conn, err
+		})
 	})
 	return conn, resp, err
 }

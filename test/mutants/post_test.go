@@ -69,7 +69,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A fresh connection resumes its TLS session.", broken: "there is no session cache",
-		edits: []edit{{"resources/internal/httpclient/clients.go", "config.ClientSessionCache = d.find", "_ = d.find"}},
+		edits: []edit{{"resources/internal/egress/tls_resume.go", "h.Config.ClientSessionCache = h", "_ = h"}},
 		in:    "resources/internal/httpclient", test: "TestConnectionModes", output: `3 connections, 0 resumed`,
 	},
 	{

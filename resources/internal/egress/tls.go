@@ -1,7 +1,6 @@
 package egress
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/certs"
 	"github.com/drm-cluster/drm/internal/specs"
-	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/pool"
 )
 
@@ -37,21 +35,6 @@ func (t TLS) Check() error {
 		}
 	}
 	return errors.Join(wrong...)
-}
-
-// Client performs a TLS handshake on conn with the server at addr (host:port), configured by Config. Canceling ctx
-// aborts the handshake.
-func (t TLS) Client(ctx context.Context, conn net.Conn, addr string, protos ...string) (*tls.Conn, error) {
-	host, _, err := net.SplitHostPort(httpx.ASCIIAddress(addr))
-	if err != nil {
-		return nil, fmt.Errorf("read address: %w", err)
-	}
-	config, err := t.Config(host, protos...)
-	if err != nil {
-		return nil, err
-	}
-	secured := tls.Client(conn, config)
-	return secured, secured.HandshakeContext(ctx)
 }
 
 // Config returns the TLS configuration for connections to host. The server's certificate must match host, or

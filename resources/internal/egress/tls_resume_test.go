@@ -64,7 +64,7 @@ func TestWhichConnectionsShareASession(t *testing.T) {
 		{"the third", usual, Network{}, true},
 		{"another server name", TLS{CAFile: usual.CAFile, ServerName: "feed"}, Network{}, false},
 		{"a client certificate", withCertificate, Network{}, false},
-		{"that certificate again", withCertificate, Network{}, false},
+		{"that certificate again", withCertificate, Network{}, true},
 		{"a proxy", usual, Network{Proxy: "http://a@proxy:1"}, false},
 		{"that proxy again", usual, Network{Proxy: "http://a@proxy:1"}, true},
 		{"another user of it", usual, Network{Proxy: "http://b@proxy:1"}, false},

@@ -210,18 +210,11 @@ func (p *pool) roundTrip(mode string, req *http.Request) (*http.Response, error)
 	return http1.RoundTrip(req1)
 }
 
-// maxSessions limits the servers for which a pool keeps a TLS session.
-const maxSessions = 1024
-
 // dialer makes the connections of one pool.
 type dialer struct {
 	connSettings
 	egressGuard *egress.Guard
 	http1Only   sync.Map // the host:port of the servers that have required HTTP/1.1
-
-	mu       sync.Mutex
-	sessions tls.ClientSessionCache
-	identity string // the client certificate with which the sessions were made
 }
 
 func (d *dialer) dialPlain(ctx context.Context, _, addr string) (net.Conn, error) {
@@ -284,6 +277,11 @@ func (d *dialer) dial(ctx context.Context, addr string, secure bool) (net.Conn, 
 		defer timeout.Cancel()
 		ctx = timeout
 	}
+	return egress.Redial(func() (net.Conn, error) { return d.connect(ctx, addr, secure) })
+}
+
+// connect opens one connection for dial.
+func (d *dialer) connect(ctx context.Context, addr string, secure bool) (net.Conn, error) {
 	network := "tcp"
 	if d.Forward {
 		network = httpx.NoTunnel
@@ -324,35 +322,17 @@ func (d *dialer) startTLS(ctx context.Context, raw net.Conn, addr string) (*tls.
 	if err != nil {
 		return nil, fmt.Errorf("read address: %w", err)
 	}
-	shared, err := d.TLS.Config(host, d.listProtocols(exchangeOf(ctx).url)...)
+	h, err := d.TLS.NewHandshake(d.Network, host, addr, d.listProtocols(exchangeOf(ctx).url)...)
 	if err != nil {
 		return nil, err
 	}
-	config := shared.Clone()
-	config.ClientSessionCache = d.findSessions(config)
 	// Like curl, put up to 16 KiB into one record. OpenSSL fails if another arrives after it has begun to renegotiate.
-	config.DynamicRecordSizingDisabled = true
-	conn := tls.Client(raw, config)
-	err = conn.HandshakeContext(ctx)
+	h.Config.DynamicRecordSizingDisabled = true
+	conn, err := h.Run(ctx, raw)
 	if conn.ConnectionState().NegotiatedProtocol == "h2" {
-		config.Renegotiation = tls.RenegotiateNever // a certificate alert would count as the refusal of every open request
+		h.Config.Renegotiation = tls.RenegotiateNever // a certificate alert would count as the refusal of every open request
 	}
 	return conn, err
-}
-
-// findSessions returns the session cache. It starts a new one when the client certificate was rotated, because a
-// resumed session keeps its certificate.
-func (d *dialer) findSessions(config *tls.Config) tls.ClientSessionCache {
-	identity := ""
-	if len(config.Certificates) > 0 {
-		identity = string(config.Certificates[0].Certificate[0])
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.sessions == nil || d.identity != identity {
-		d.sessions, d.identity = tls.NewLRUClientSessionCache(maxSessions), identity
-	}
-	return d.sessions
 }
 
 // socket is the TCP connection below TLS and HTTP.

@@ -272,19 +272,19 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 	if err := l.target.Auth.apply(&o, &l.secrets); err != nil {
 		return nil, nil, err
 	}
-	config, err := l.target.TLS.Config("") // the client sets the server name for each server itself
+	handshake, err := l.target.TLS.NewHandshake(egress.Network{}, "", l.target.URL) // the client sets the server name for each server itself
 	if err != nil {
 		return nil, nil, err
 	}
 	if l.target.requiresTLS() { // with a TLSConfig, the client refuses a server without TLS
-		o.TLSConfig, o.Secure = config, true
+		o.TLSConfig, o.Secure = handshake.Config, true
 	}
 	d := &dialer{ctx: ctx, plain: l.Guard.Dialer(egress.Network{})}
 	// the dialer resolves names, so that the guard checks the resulting addresses
 	o.SkipHostLookup, o.CustomDialer = true, d
 	conn, err := o.Connect()
 	d.release()
-	switch {
+	switch err = handshake.Finish(err); {
 	case err == nil:
 		return conn, d.last, nil
 	case errors.Is(err, nats.ErrNoServers) && d.err != nil:

@@ -103,12 +103,17 @@ func (d *Dialer) connect(ctx context.Context, t *Target, l dialParams) (conn *Co
 			err = fmt.Errorf("connect to %s: %w", l.addr, err)
 		}
 	}()
+	return egress.Redial(func() (*Conn, error) { return d.connectOnce(ctx, t, l) })
+}
+
+// connectOnce opens one connection and performs its handshake, until ctx ends.
+func (d *Dialer) connectOnce(ctx context.Context, t *Target, l dialParams) (*Conn, error) {
 	plain, err := d.egressGuard.Connect(ctx, t.Network.toEgressRules(), "tcp", l.addr)
 	if err != nil {
 		return nil, explainDialError(ctx, err)
 	}
 	unbind := context.AfterFunc(ctx, func() { _ = plain.Close() })
-	conn, err = d.handshake(ctx, t, plain, l)
+	conn, err := d.handshake(ctx, t, plain, l)
 	if bound := unbind(); err != nil || !bound {
 		_ = plain.Close()
 		return nil, explainDialError(ctx, err)

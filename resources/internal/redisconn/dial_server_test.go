@@ -107,12 +107,12 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-// Redis resumes sessions. If it doesn't cache them, it refuses to, and is asked only once.
+// Redis resumes sessions. If it doesn't cache them, it refuses to, and drm connects again without one.
 func TestTLSSessions(t *testing.T) {
 	t.Parallel()
 	ca := certtest.New(t, t.TempDir())
 	ca.Leaf("redis")
-	for caching, most := range map[string]int{"yes": 0, "no": 1} {
+	for _, caching := range []string{"yes", "no"} {
 		s := redistest.StartTLS(t, ca.Cert("ca"), ca.Cert("redis"), ca.Key("redis"), "--tls-auth-clients", "optional", "--tls-session-caching", caching)
 		target, failures := mustTarget(t, `{"url": "rediss://`+s.TLSAddr+`", "tls": {"ca_file": "`+ca.Cert("ca")+`"}}`), 0
 		for range 6 {
@@ -125,8 +125,8 @@ func TestTLSSessions(t *testing.T) {
 				failures++
 			}
 		}
-		if failures > most { // the connection that looks for a cluster may be the one
-			t.Errorf("with tls-session-caching %s, %d connections have failed, want at most %d", caching, failures, most)
+		if failures > 0 {
+			t.Errorf("with tls-session-caching %s, %d connections have failed, want none", caching, failures)
 		}
 	}
 }
