@@ -137,8 +137,8 @@ func (f StateFilter) Warnings() (warnings []string) {
 	return warnings
 }
 
-// Search selects resources by words, all of which must match. A plain word is looked for in the resource's name and
-// reason, or is its holder; kind:, id:, node:, zone: and state: restrict a word to that field.
+// Search selects resources by words, all of which must match. A plain word is looked for in the resource's name, phase,
+// state, holder and reason; kind:, id:, node:, zone: and state: restrict a word to that field.
 type Search struct {
 	words  []string
 	states []StateFilter
@@ -180,19 +180,31 @@ func (s Search) Warnings() (warnings []string) {
 
 // matchWord reports whether r matches one word of the search.
 func (s Search) matchWord(r *Resource, word string) bool {
-	holder, detail := strings.ToLower(cmp.Or(r.Holder, "nobody")), r.Error
+	holder := strings.ToLower(cmp.Or(r.Holder, "nobody"))
+	if field, value, ok := strings.Cut(word, ":"); ok {
+		switch field {
+		case "kind":
+			return strings.HasPrefix(strings.ToLower(r.Kind), value)
+		case "id":
+			return strings.HasPrefix(strings.ToLower(r.ID), value)
+		case "node":
+			return holder == value
+		case "zone":
+			return r.Holder != "" && s.zones[r.Holder] == value
+		}
+	}
+	return holder == word || strings.Contains(strings.ToLower(describeRow(r)), word)
+}
+
+// describeRow returns the words of the row of r in the web page's list, with its state also as the API spells it. The
+// page's script has the same function, and a test compares the two.
+func describeRow(r *Resource) string {
+	phase, reason := string(r.Phase), r.Error
+	if r.Holder != "" && !slices.Contains([]string{phase, StateHeld, string(Running)}, r.State) {
+		phase += ": " + strings.ReplaceAll(r.State, "_", " ") + " " + strings.ReplaceAll(r.State, " ", "_")
+	}
 	if r.Pending != nil {
-		detail = r.Pending.Detail
+		reason = cmp.Or(reason, r.Pending.Detail)
 	}
-	switch field, value, _ := strings.Cut(word, ":"); field {
-	case "kind":
-		return strings.HasPrefix(strings.ToLower(r.Kind), value)
-	case "id":
-		return strings.HasPrefix(strings.ToLower(r.ID), value)
-	case "node":
-		return holder == value
-	case "zone":
-		return r.Holder != "" && s.zones[r.Holder] == value
-	}
-	return holder == word || strings.Contains(strings.ToLower(r.Key.String()), word) || strings.Contains(strings.ToLower(detail), word)
+	return strings.Join([]string{r.Key.String(), phase, r.Holder, AbridgeAlarm(reason)}, " ")
 }

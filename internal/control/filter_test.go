@@ -59,6 +59,13 @@ func TestSearch(t *testing.T) {
 		"kind:websocket":                 "nowhere well",
 		"id:sh":                          "ill over",
 		"zone=us":                        "nowhere",
+		"troubled":                       "ill over",
+		"Backing off":                    "ill",
+		"troubled: backing_off":          "ill",
+		"running syncing":                "reported",
+		"held":                           "",
+		"ams":                            "ill over",
+		"node":                           "nowhere", // a plain word without its colon
 		"state:pending":                  "nowhere waiting",
 		"state:paused":                   "paused",
 		"STATE:Running":                  "reported well",
