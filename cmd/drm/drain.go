@@ -119,7 +119,11 @@ func (d *drainCommand) run(ctx context.Context) error {
 		return d.printPlan(started)
 	case !d.wait:
 		_, err := fmt.Fprintf(d.stdout, "%s is being drained of %s; to wait for it, run the same command without --wait=false\n",
-			d.node, terminal.Count(started.Held, "resource"))
+			d.node, terminal.Count(started.Moving, "resource"))
+		if len(started.Bound) > 0 {
+			d.warn(fmt.Sprintf("%d of its %s can't move until another node can take them:%s",
+				len(started.Bound), terminal.Count(started.Held, "resource"), summarizeByReason(started.Bound)))
+		}
 		return err
 	}
 	return d.awaitCompletion(ctx, started)
@@ -153,7 +157,7 @@ func (d *drainCommand) warnOfOthers(others []control.Occupant) {
 
 // printPlan prints where a drain would move the resources, and which of them can't move.
 func (d *drainCommand) printPlan(plan *control.Drain) error {
-	msg := fmt.Sprintf("%s would be drained of %s", d.node, terminal.Count(plan.Held-len(plan.Bound), "resource"))
+	msg := fmt.Sprintf("%s would be drained of %s", d.node, terminal.Count(plan.Moving, "resource"))
 	separator := ":"
 	for _, node := range slices.Sorted(maps.Keys(plan.To)) {
 		msg += fmt.Sprintf("%s %d to %s", separator, plan.To[node], node)

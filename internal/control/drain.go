@@ -31,6 +31,8 @@ type DrainOptions struct {
 type Drain struct {
 	Cordon
 	cluster.Rehearsal
+	// Moving is the number of resources that other nodes take: the sum of To.
+	Moving int `json:"moving"`
 	// Discards lists the moving feeds whose sink is blocked, by key. A hand-off drops what it doesn't accept in time.
 	Discards []BlockedFeed `json:"discards"`
 	// Others lists what else runs on the node's machine. After AwaitDrain, it has what is left.
@@ -55,6 +57,9 @@ func (c *Client) Drain(ctx context.Context, node string, o DrainOptions) (*Drain
 		return nil, err
 	}
 	d := &Drain{Cordon: cordon, Rehearsal: s.Rehearse(node), options: o, progress: DrainProgress{node: node, held: map[cluster.Key]bool{}}}
+	for _, count := range d.To {
+		d.Moving += count
+	}
 	if !o.DryRun && len(d.Bound) > 0 && !o.Force && (d.Before == nil || !d.Before.Drain) {
 		return d, ErrBound
 	}
