@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -24,6 +25,8 @@ type getCommand struct {
 	resourceSelector
 	kind        string          // empty for all kinds
 	credentials nodeCredentials // for fetching LAST-MESSAGE from holders
+	searchText  string
+	search      control.Search // built from searchText by selectRows
 }
 
 // resourceSelector holds the flags --state and --label.
@@ -66,6 +69,9 @@ func newGet(p process) *cobra.Command {
 			if one && key.ID == "" {
 				return withExitCode(exitUsage, fmt.Errorf("invalid resource name %q; use KIND or KIND/ID", args[0]))
 			}
+			if len(args) > 0 && o.searchText != "" {
+				return withExitCode(exitUsage, errors.New("--search takes no KIND or ID beside it; add kind:KIND or id:ID to its words"))
+			}
 			o.kind, o.filter = key.Kind, control.NewStateFilter(o.states...)
 			return o.withEtcd(func(ctx context.Context) error { return o.get(ctx, key, watch) })
 		},
@@ -74,6 +80,7 @@ func newGet(p process) *cobra.Command {
 	o.credentials.defineFlags(cmd.Flags())
 	o.defineOutputFlag(cmd.Flags())
 	o.defineSelectorFlags(cmd.Flags())
+	cmd.Flags().StringVar(&o.searchText, "search", "", "filter as the web page does: by words in the name, phase, state, holder or reason, and by kind:, id:, node:, zone: and state:")
 	defineWatchFlag(cmd.Flags(), &watch)
 	return cmd
 }
@@ -126,7 +133,8 @@ func (c *getCommand) getAll(ctx context.Context) error {
 		return err
 	}
 	c.warn(c.filter.Warnings()...)
-	if len(all) == 0 && c.states == nil && c.labels == nil {
+	c.warn(c.search.Warnings()...)
+	if len(all) == 0 && c.states == nil && c.labels == nil && c.searchText == "" {
 		fmt.Fprintf(c.stderr, "drm: no resources found; create one with drm put %s/ID SPEC\n", cmp.Or(c.kind, "websocket"))
 	}
 	if err := c.printRows(ctx, all); err != nil {
@@ -181,15 +189,18 @@ func (c *getCommand) readRows(ctx context.Context, s *cluster.Snapshot) ([]resou
 // selectRows returns the reports and malformed keys that the flags select.
 func (c *getCommand) selectRows(s *cluster.Snapshot, reports []control.Resource) []resourceRow {
 	all := []resourceRow{}
+	if c.searchText != "" {
+		c.search = control.NewSearch(c.searchText, s.Cluster().Nodes)
+	}
 	for _, r := range reports {
 		h := resourceRow{Resource: r}
-		if c.matchesFilters(s, h) && (c.kind != "" || r.Key != trim.Key || r.Reason() != "" && r.Phase != control.Unknown) {
+		if c.matchesFilters(s, h) && c.search.Match(&h.Resource) && (c.kind != "" || c.searchText != "" || r.Key != trim.Key || r.Reason() != "" && r.Phase != control.Unknown) {
 			all = append(all, h)
 		}
 	}
 	for _, m := range malformedKeysOfKind(s, c.kind) {
 		h := resourceRow{Resource: control.Malformed(m), Path: c.prefix + m.Path}
-		if c.matchesFilters(s, h) {
+		if c.matchesFilters(s, h) && c.search.Match(&h.Resource) {
 			all = append(all, h)
 		}
 	}

@@ -37,7 +37,7 @@ func (c *getCommand) getLocks(ctx context.Context, name string, watch bool) erro
 // appendLocks prints the locks and schedules, if there are any, below the table of all resources. With --state, it
 // prints the schedules in those phases.
 func (c *getCommand) appendLocks(ctx context.Context) error {
-	if c.kind != "" || c.output == "json" || c.labels != nil {
+	if c.kind != "" || c.output == "json" || c.labels != nil || c.searchText != "" {
 		return nil
 	}
 	locks, schedules, err := c.control.ListLocksAndSchedules(ctx)

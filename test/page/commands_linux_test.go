@@ -107,7 +107,9 @@ func TestOfferedCommands(t *testing.T) {
 	offered(`history()`, "joined")
 	offered(`explain('imap/bad')`, "pending")
 	offered(`edit('imap/bad')`, "imap/bad is changed")
-	offered(`search('kind:webhook', ['webhook'])`, "webhook/shop")
+	offered(`search('kind:webhook')`, "webhook/shop")
+	offered(`pauseResource('imap/bad')`, "imap/bad is paused")
+	offered(`resumeResource('imap/bad')`, "imap/bad is resumed")
 	offered(`cordon('spare', "it's $(false) old")`, "spare is cordoned")
 	sh.run("drm nodes", "it's $(false) old")
 	offered(`drain('spare')`, "spare is drained")
@@ -115,7 +117,7 @@ func TestOfferedCommands(t *testing.T) {
 	offered(`uncordon('spare')`, "spare is uncordoned")
 
 	// Each dialog shows the command that is equivalent to its button.
-	b.signIn()
+	b.answerPrompts(password)
 	b.do(chromedp.Navigate("http://" + at + "/?sign-in"))
 	b.waitFor(`document.documentElement.dataset.may.includes('operate') && !document.querySelector('.before')`)
 	evaluate[any](b, `location.hash = '#/resource/webhook/shop'`)
@@ -155,6 +157,18 @@ func checkScheduleCommands(b *tab, sh shell, offered func(call, want string)) {
 	offered(`removeSchedule('hello')`, "schedule/hello is removed")
 }
 
+// search returns the sorted names that the page, the node and the command in the footer find for query.
+func (b *tab) search(sh shell, query string) (page, node, command []string) {
+	b.t.Helper()
+	evaluate[any](b, fmt.Sprintf(`location.hash = '#/list?' + encodeURIComponent(%q)`, query))
+	b.waitFor(fmt.Sprintf(`document.querySelector('q')?.textContent === %q`, query))
+	page = evaluate[[]string](b, `[...document.querySelectorAll('tbody tr')].map(r => r.dataset.key).sort()`)
+	node = evaluate[[]string](b, fmt.Sprintf(`fetch('v1/board?q=' + encodeURIComponent(%q)).then(r => r.json()).then(a => a.resources.map(r => r.resource).sort())`, query))
+	command = regexp.MustCompile(`(?m)^[a-z_]+/\S+`).FindAllString(sh.run(evaluate[string](b, `document.querySelector('#command').textContent`), ""), -1)
+	slices.Sort(command)
+	return page, node, command
+}
+
 // The page's search, the node's, and the command that the page offers for a search find the same resources.
 func TestSearchesAgree(t *testing.T) {
 	long.SkipUnlessLong(t)
@@ -168,7 +182,8 @@ func TestSearchesAgree(t *testing.T) {
 	}
 	queries := []string{
 		"kind:web", "kind:redis", "id:trades", "Shop", "node:nobody", "kind:websocket state:Running", "state:done,paused", "phase:pending",
-		"state:troubled,-nobody,-over", "state:-running",
+		"state:troubled,-nobody,-over", "state:-running", "troubled", "Paused", "pending us-1", "running", "done", "invalid", "held", "ago",
+		"node", "zone", "ams", "nobody", "zone:us-1", "503 service", "it's $(false)", "-x",
 	}
 	for _, word := range control.StateWords() {
 		if word != "failed" && word != "moving" { // these come and go during the test
@@ -176,15 +191,10 @@ func TestSearchesAgree(t *testing.T) {
 		}
 	}
 	for _, query := range queries {
-		evaluate[any](b, fmt.Sprintf(`location.hash = '#/list?' + encodeURIComponent(%q)`, query))
-		b.waitFor(fmt.Sprintf(`document.querySelector('q')?.textContent === %q`, query))
 		var page, node, command []string
 		// A moving resource briefly has no holder, so retry until the results agree.
 		for late := time.Now().Add(timeout); time.Now().Before(late); {
-			page = evaluate[[]string](b, `[...document.querySelectorAll('tbody tr')].map(r => r.dataset.key).sort()`)
-			node = evaluate[[]string](b, fmt.Sprintf(`fetch('v1/board?q=' + encodeURIComponent(%q)).then(r => r.json()).then(a => a.resources.map(r => r.resource).sort())`, query))
-			command = regexp.MustCompile(`(?m)^[a-z_]+/\S+`).FindAllString(sh.run(evaluate[string](b, `document.querySelector('#command').textContent`), ""), -1)
-			if slices.Sort(command); slices.Equal(page, node) && slices.Equal(page, command) {
+			if page, node, command = b.search(sh, query); slices.Equal(page, node) && slices.Equal(page, command) {
 				break
 			}
 		}

@@ -47,11 +47,21 @@ type tab struct {
 	mu            sync.Mutex
 	browserErrors []string // script errors and policy violations
 
-	password string // see signIn
+	passwords []string // the answers to the next prompts
+	prompts   []string // the URL of each request that has made the browser prompt for a password
 }
 
-// openTab starts a browser and waits until the page at address has rendered. Any browser error fails the test.
+// openTab starts a browser and waits until the page at address has rendered.
 func openTab(t *testing.T, address string, width, height int64, scheme string) *tab {
+	t.Helper()
+	b := newTab(t, width, height, scheme)
+	b.do(chromedp.Navigate(address))
+	b.waitFor(`document.documentElement.classList.contains('live') && !document.querySelector('.before')`)
+	return b
+}
+
+// newTab starts a browser with an empty tab. Any browser error fails the test.
+func newTab(t *testing.T, width, height int64, scheme string) *tab {
 	t.Helper()
 	b := &tab{t: t}
 	ctx := browser.Start(t, b.handleEvent)
@@ -62,8 +72,6 @@ func openTab(t *testing.T, address string, width, height int64, scheme string) *
 	}))
 	b.must(chromedp.Call(ctx, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: "Europe/Berlin"}))
 	b.must(chromedp.Call(ctx, log.Enable, cdp.Empty{}))
-	b.do(chromedp.Navigate(address))
-	b.waitFor(`document.documentElement.classList.contains('live') && !document.querySelector('.before')`)
 	t.Cleanup(func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
@@ -139,6 +147,39 @@ func (b *tab) waitFor(expression string) {
 func (b *tab) waitForText(text string) {
 	b.t.Helper()
 	b.waitFor(fmt.Sprintf("document.body.innerText.includes(%q)", text))
+}
+
+// click waits for the element that selector finds, and clicks it.
+func (b *tab) click(selector string) {
+	b.t.Helper()
+	b.waitFor(fmt.Sprintf(`(element => element && !element.click())(document.querySelector(%q))`, selector))
+}
+
+// answerPrompts makes the tab answer the next password prompts with passwords, and cancel all after those.
+func (b *tab) answerPrompts(passwords ...string) {
+	b.mu.Lock()
+	b.passwords = passwords
+	b.mu.Unlock()
+	b.must(chromedp.Call(b.ctx, fetch.Enable, fetch.EnableParams{HandleAuthRequests: new(true)}))
+}
+
+// continueRequest resumes a request that the browser has intercepted, and answers its prompt, if it has one.
+func (b *tab) continueRequest(event any) {
+	switch e := event.(type) {
+	case *fetch.EventRequestPaused:
+		// The request may have been cancelled.
+		_, _ = chromedp.Call(b.ctx, fetch.ContinueRequest, fetch.ContinueRequestParams{RequestID: e.RequestID})
+	case *fetch.EventAuthRequired:
+		answer := &fetch.AuthChallengeResponse{Response: fetch.AuthChallengeResponseResponseCancelAuth}
+		b.mu.Lock()
+		b.prompts = append(b.prompts, e.Request.URL)
+		if len(b.passwords) > 0 {
+			answer = &fetch.AuthChallengeResponse{Response: fetch.AuthChallengeResponseResponseProvideCredentials, Username: "me", Password: b.passwords[0]}
+			b.passwords = b.passwords[1:]
+		}
+		b.mu.Unlock()
+		_, _ = chromedp.Call(b.ctx, fetch.ContinueWithAuth, fetch.ContinueWithAuthParams{RequestID: e.RequestID, AuthChallengeResponse: answer})
+	}
 }
 
 // press types keys, one after the other.

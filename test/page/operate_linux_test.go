@@ -3,6 +3,7 @@
 package page
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -13,9 +14,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-
-	"github.com/chromedp/cdproto/fetch"
-	"github.com/chromedp/chromedp"
 
 	"github.com/drm-cluster/drm/internal/testing/fleet"
 	"github.com/drm-cluster/drm/internal/testing/long"
@@ -48,8 +46,8 @@ func TestOperators(t *testing.T) {
 	b.waitForText("drm drain a")
 	b.saveScreenshot("read-only")
 	b.checkAccessibility()
-	b.signIn()
-	evaluate[any](b, `document.querySelector('a[href^="?sign-in"]').click()`)
+	b.answerPrompts(password)
+	evaluate[any](b, `document.querySelector('main a[href^="?sign-in"]').click()`)
 	b.waitFor(`document.querySelector('[data-do=drain]')`) // the same view as before signing in
 
 	evaluate[any](b, `location.hash = '#/resource/webhook/shop'`)
@@ -94,49 +92,44 @@ const password = "a-token-to-operate-it"
 // startAuthenticatedNode starts a drm process with an access file, and returns the path of its binary and its address.
 func (c *testCluster) startAuthenticatedNode() (program, address string) {
 	c.t.Helper()
+	nodes, _ := c.newFleet("anonymous read\noncall read,operate " + password + "\n")
+	return nodes.Program, c.startProcess(nodes, "a").Address
+}
+
+// newFleet returns a fleet without nodes, and the path of their access file, which has the given lines.
+func (c *testCluster) newFleet(lines string) (nodes *fleet.Fleet, accessFile string) {
+	c.t.Helper()
 	program, err := fleet.Build(c.t.TempDir())
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	access := filepath.Join(c.t.TempDir(), "access")
-	if err := os.WriteFile(access, []byte("anonymous read\noncall read,operate "+password+"\n"), 0o600); err != nil {
-		c.t.Fatal(err)
-	}
-	nodes, err := fleet.New(fleet.Config{
-		Program: program, Dir: c.t.TempDir(), Client: c.etcd, Prefix: c.prefix, Flags: []string{fleet.WaitForEtcdFlag, "--access-file", access},
+	accessFile = filepath.Join(c.t.TempDir(), "access")
+	writeAccessFile(c.t, accessFile, lines)
+	nodes, err = fleet.New(fleet.Config{
+		Program: program, Dir: c.t.TempDir(), Client: c.etcd, Prefix: c.prefix, Flags: []string{fleet.WaitForEtcdFlag, "--access-file", accessFile},
 	})
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	c.t.Cleanup(nodes.Close)
-	a, err := nodes.Start(c.t.Context(), "a")
+	return nodes, accessFile
+}
+
+// writeAccessFile replaces the file at path in one step.
+func writeAccessFile(t *testing.T, path, lines string) {
+	t.Helper()
+	if err := errors.Join(os.WriteFile(path+".new", []byte(lines), 0o600), os.Rename(path+".new", path)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (c *testCluster) startProcess(nodes *fleet.Fleet, id string, flags ...string) *fleet.Node {
+	c.t.Helper()
+	node, err := nodes.Start(c.t.Context(), id, flags...)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return program, a.Address
-}
-
-// signIn makes the tab answer password prompts from now on.
-func (b *tab) signIn() {
-	b.mu.Lock()
-	b.password = password
-	b.mu.Unlock()
-	handle := true
-	b.must(chromedp.Call(b.ctx, fetch.Enable, fetch.EnableParams{HandleAuthRequests: &handle}))
-}
-
-// continueRequest resumes a request that the browser has intercepted, supplying the password if it is required.
-func (b *tab) continueRequest(event any) {
-	switch e := event.(type) {
-	case *fetch.EventRequestPaused:
-		// The request may have been cancelled.
-		_, _ = chromedp.Call(b.ctx, fetch.ContinueRequest, fetch.ContinueRequestParams{RequestID: e.RequestID})
-	case *fetch.EventAuthRequired:
-		b.mu.Lock()
-		answer := &fetch.AuthChallengeResponse{Response: fetch.AuthChallengeResponseResponseProvideCredentials, Username: "oncall", Password: b.password}
-		b.mu.Unlock()
-		_, _ = chromedp.Call(b.ctx, fetch.ContinueWithAuth, fetch.ContinueWithAuthParams{RequestID: e.RequestID, AuthChallengeResponse: answer})
-	}
+	return node
 }
 
 // shop is a webhook receiver that rejects all requests until accepting is set.

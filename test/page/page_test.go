@@ -50,6 +50,10 @@ func TestViews(t *testing.T) {
 				b.waitForText(v.wantText)
 				b.saveScreenshot(v.name + "-" + screen.name)
 				b.checkAccessibility()
+				const cutOff = `[...document.querySelectorAll('td.soft, td.verdict')].filter(e => e.getBoundingClientRect().right > innerWidth).length`
+				if count := evaluate[int](b, cutOff); count > 0 {
+					t.Errorf("%s has %d reasons that end beyond the screen", v.name, count)
+				}
 				if over := evaluate[int](b, "document.documentElement.scrollWidth - innerWidth"); over > 0 {
 					t.Errorf("%s is %d pixels wider than the screen", v.name, over)
 				}

@@ -30,12 +30,6 @@ func (b *tab) waitForSchedule(name, condition string) {
 	})()`, name, condition))
 }
 
-// click waits for an element, and clicks it.
-func (b *tab) click(selector string) {
-	b.t.Helper()
-	b.waitFor(fmt.Sprintf(`(element => element && !element.click())(document.querySelector(%q))`, selector))
-}
-
 // confirm presses the button of an action, and confirms its dialog, which must show command.
 func (b *tab) confirm(action, command string) {
 	b.t.Helper()

@@ -29,13 +29,15 @@ export const actions = {
   // These change the cluster.
   retry: ({r: key}) => runAction(() => retryResource(key)),
   restart: ({r: key}) => confirmRestart(key),
+  pauseResource: ({r: key}) => confirmPauseResource(key),
+  resumeResource: ({r: key}) => runAction(() => request(resourcePath(key) + '/resume', {})),
   settle: ({what: verb, r: key, choice}) => runAction(() => confirmSettle(verb, key, JSON.parse(choice))),
   cordon: ({node}) => confirmCordon(node),
   uncordon: ({node}) => runAction(() => request(nodePath(node) + '/uncordon', {})),
   drain: ({node}) => runAction(() => confirmDrain(node)),
   kill: ({node}) => runAction(() => request(nodePath(node) + '/kill', {})),
   triggerSchedule: ({name}) => confirmTrigger(name),
-  pauseSchedule: ({name}) => confirmPause(name),
+  pauseSchedule: ({name}) => confirmPauseSchedule(name),
   resumeSchedule: ({name}) => runAction(() => request(schedulePath(name) + '/resume', {})),
   removeSchedule: ({name}) => confirmRemove(name),
 };
@@ -88,6 +90,19 @@ function confirmRestart(key) {
   });
 }
 
+function confirmPauseResource(key) {
+  confirmAction({
+    title: `Pause ${key}`,
+    content: [
+      el('p', {}, 'The resource stops gracefully, and no node runs it until it is resumed. Its stored state is kept.'),
+      el('p', {}, 'A feed misses the messages of that time, unless its source keeps them.'),
+    ],
+    button: 'Pause',
+    action: () => request(resourcePath(key) + '/pause', {}),
+    command: () => commands.pauseResource(key),
+  });
+}
+
 function confirmTrigger(name) {
   confirmAction({
     title: `Run ${name} now`,
@@ -101,7 +116,7 @@ function confirmTrigger(name) {
   });
 }
 
-function confirmPause(name) {
+function confirmPauseSchedule(name) {
   confirmAction({
     title: `Pause ${name}`,
     content: el('p', {}, 'A run in progress continues. Times that pass during the pause are not run later.'),
@@ -155,11 +170,12 @@ async function confirmDrain(node) {
   });
 }
 
-function describeDrain({held, to}) {
+function describeDrain({held, moving, to}) {
   if (!held) return 'The node holds no resources and will receive no new ones.';
+  if (!moving) return 'Nothing moves now. The node will receive no new resources.';
   const targets = Object.entries(to).map(([node, count]) => `${formatCount(count)} to ${node}`);
   return [
-    `${pluralize(held, 'resource')} will move: ${targets.join(', ')}. `,
+    `${pluralize(moving, 'resource')} will move: ${targets.join(', ')}. `,
     'Each stops here before it starts on another node.',
   ];
 }

@@ -6,11 +6,14 @@ const drm = (...words) => ['drm', ...words.filter(Boolean).map(quote)].join(' ')
 const reasonFlag = reason => (reason ? ['--reason', reason] : []);
 
 export const overview = () => 'drm nodes && drm get';
+export const search = query => drm('get', query && '--search', query);
 export const history = () => drm('history');
 export const put = () => drm('put', 'websocket/mine', '{"url": "wss://example.com/feed"}');
 export const edit = key => drm('edit', key);
 export const retry = key => drm('retry', key);
 export const restart = key => drm('restart', key);
+export const pauseResource = key => drm('pause', key);
+export const resumeResource = key => drm('resume', key);
 export const tail = key => drm('tail', key);
 export const explain = key => drm('explain', key) + (key.startsWith('webhook/') ? '; ' + drm('deliveries', key) : '');
 export const cordon = (node, reason) => drm('cordon', node, ...reasonFlag(reason));
@@ -27,23 +30,3 @@ export const removeSchedule = name => drm('remove', `schedule/${name}`);
 
 // settle replays or drops one event, or all events in the state all.
 export const settle = (verb, key, {all, event}) => drm(verb, key, all ? '--all-' + all.replace('in_', '') : event);
-
-// search returns a command that lists the same resources as the page's search. kinds are the existing kinds: drm get
-// accepts a complete kind, but not a prefix.
-export function search(query, kinds) {
-  const args = [];
-  const filters = [];
-  const grep = (...words) => filters.push(['grep', '-i', ...words.map(quote)].join(' '));
-  for (const word of query.split(/\s+/).filter(Boolean)) {
-    const [, name, value] = word.match(/^(kind|state|phase|node|id|zone):(.+)$/i) ?? [];
-    const field = name?.toLowerCase();
-    if (field === 'kind' && kinds.includes(value) && !kinds.includes(args[0])) args.unshift(value);
-    else if (field === 'kind') grep('-e', '^' + value);
-    else if (field === 'id') grep('-e', '^[^/]*/' + value);
-    else if (field === 'state' || field === 'phase') args.push('--state', value);
-    else if (field === 'node' && value === 'nobody') args.push('--state', 'nobody,paused');
-    else if (field) args.push('--label', `${field}=${value}`);
-    else grep('-F', '-e', word);
-  }
-  return [drm('get', ...args), ...filters].join(' | ');
-}

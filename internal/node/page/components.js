@@ -2,6 +2,7 @@
 import {served} from './api.js';
 import {el} from './dom.js';
 import {capitalize, differsFromUTC, formatTime, formatUTC, replaceUnderscores} from './format.js';
+import {live} from './state.js';
 
 export const viewURL = (...segments) => '#/' + segments.map(encodeURIComponent).join('/');
 export const resourceURL = resource => viewURL('resource', resource.kind, resource.id);
@@ -14,9 +15,10 @@ export function renderResourceLink(key) {
   return el('a', {class: 'id', href: viewURL('resource', kind, id.join('/'))}, key);
 }
 
-// renderSignInLink returns a link that makes the browser prompt for a token, unless the user is signed in.
-export const renderSignInLink = () =>
-  served.known == null && el('a', {href: '?sign-in' + location.hash}, 'Sign in to do this here');
+// signInURL returns the address that makes the browser prompt for a token, and then leads back to the current view.
+export const signInURL = () => '?sign-in' + location.hash;
+
+export const renderSignInLink = () => served.known == null && el('a', {href: signInURL()}, 'Sign in to do this here');
 
 export const renderMarker = tone => el('i', {class: 'mark ' + tone, 'aria-hidden': 'true'});
 
@@ -28,7 +30,10 @@ export const renderTime = time => [formatTime(time), renderUTC(time)];
 export const renderNote = (...content) => el('p', {class: 'soft'}, content);
 
 // renderLoading stands in for a readCached response that has no value yet.
-export const renderLoading = response => renderNote(response.error ? capitalize(response.error) : 'Loading…');
+export function renderLoading({error}) {
+  if (live.failingSince) return renderNote('Unknown while the page receives no updates.');
+  return renderNote(error ? capitalize(error) : 'Loading…');
+}
 
 export const renderSection = (title, ...content) => el('section', {}, el('h2', {}, title), content);
 

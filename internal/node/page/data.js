@@ -1,6 +1,6 @@
 // Keeps the model of the cluster up to date: loads it, follows the stream of changes, reconnects, and fails over to
 // another node's page.
-import {request, root, served} from './api.js';
+import {Refusal, request, root, served} from './api.js';
 import {minute, second} from './format.js';
 import {
   applyBoard,
@@ -22,6 +22,7 @@ const streamTimeout = 12 * second; // the node sends a heartbeat every 5 s
 const hiddenTimeout = minute; // a hidden tab then closes its stream: browsers allow only six connections per host
 const pollInterval = 2 * second;
 const groupsInterval = 5 * second;
+const refusalInterval = 5 * second;
 const failoverDelay = 2 * second;
 const probeTimeout = 2 * second;
 const maxProbedNodes = 20; // as many as the Content-Security-Policy allows
@@ -37,6 +38,8 @@ export function watchCluster(onChange) {
     lastContact: 0,
     failingSince: 0,
     failure: '', // why the connection is failing
+    refusedAt: 0, // the time of the last attempt since the node has refused the user; 0 while it admits them
+    standby: null, // another node that responds while the connection is failing
   };
   loadCluster(cluster);
   setInterval(() => checkConnection(cluster), second);
@@ -86,7 +89,7 @@ async function loadCluster(cluster) {
     recordContact(cluster);
     if (!cluster.outage) openStream(cluster);
   } catch (error) {
-    recordFailure(cluster, error.message);
+    recordFailure(cluster, error);
   }
   cluster.loading = false;
   cluster.onChange();
@@ -138,11 +141,19 @@ function openStream(cluster) {
   }
   stream.onerror = () => {
     if (stream !== cluster.stream) return;
-    if (stream.readyState !== EventSource.CLOSED) return recordFailure(cluster, `${cluster.self} is not responding`);
+    checkSignIn(cluster);
+    if (stream.readyState !== EventSource.CLOSED) {
+      return recordFailure(cluster, new Error(`the connection to ${cluster.self} is lost`));
+    }
     // Some proxies refuse event streams. Fall back to polling.
     cluster.stream = null;
     cluster.polling = true;
   };
+}
+
+// checkSignIn finds out whether a stream has failed because the node refuses the user. EventSource doesn't tell.
+function checkSignIn(cluster) {
+  request('v1/cluster').catch(error => error instanceof Refusal && recordFailure(cluster, error));
 }
 
 function closeStream(cluster) {
@@ -151,13 +162,14 @@ function closeStream(cluster) {
 }
 
 function recordContact(cluster) {
-  Object.assign(cluster, {lastContact: Date.now(), failingSince: 0, failure: ''});
+  Object.assign(cluster, {lastContact: Date.now(), failingSince: 0, failure: '', refusedAt: 0, standby: null});
 }
 
-function recordFailure(cluster, message) {
+function recordFailure(cluster, error) {
   closeStream(cluster);
   cluster.failingSince ||= Date.now();
-  cluster.failure = message;
+  cluster.failure = error.message;
+  if (error instanceof Refusal || cluster.refusedAt) cluster.refusedAt = Date.now();
   cluster.onChange();
 }
 
@@ -174,6 +186,7 @@ function checkConnection(cluster) {
   }
   cluster.hiddenSince = 0;
   if (cluster.loading) return;
+  if (cluster.refusedAt) return elapsed(cluster.refusedAt) > refusalInterval && loadCluster(cluster);
   if (cluster.outage) return pollOutage(cluster);
   if (cluster.suspended) {
     cluster.suspended = false;
@@ -181,7 +194,7 @@ function checkConnection(cluster) {
     openStream(cluster);
   }
   if (cluster.stream && elapsed(cluster.lastContact) > streamTimeout) {
-    recordFailure(cluster, `${cluster.self} is not responding, or can't reach etcd`);
+    recordFailure(cluster, new Error(`${cluster.self} is not responding, or can't reach etcd`));
   }
   if (!cluster.stream) {
     if (cluster.loaded && !cluster.polling) openStream(cluster);
@@ -212,13 +225,13 @@ async function pollOutage(cluster) {
     if (stale?.stopped !== cluster.outage.stopped || alarm !== cluster.alarm) return await loadCluster(cluster);
     recordContact(cluster);
   } catch (error) {
-    recordFailure(cluster, error.message);
+    recordFailure(cluster, error);
     failOver(cluster);
   }
   cluster.loading = false;
 }
 
-const nodeURL = node => `${node.scheme ?? 'http'}://${node.address}/`;
+export const nodeURL = node => `${node.scheme ?? 'http'}://${node.address}/`;
 
 // servesDirectly reports whether the page was loaded from the address that node advertises. At any other address there
 // may be a reverse proxy, which the browser must not leave.
@@ -227,17 +240,22 @@ function servesDirectly(node) {
   return URL.canParse(nodeURL(node)) && normalize(nodeURL(node)) === normalize(root);
 }
 
-// failOver navigates to the page of the first other node that responds. The same-origin policy prevents this page from
-// reading that node's API.
+// failOver finds another node that responds, and navigates to its page. The same-origin policy prevents this page from
+// reading that node's API. A browser sends a token only to the address at which it was entered, so a user who has
+// entered one stays here, and is offered a link.
 async function failOver(cluster) {
   if (!cluster.isDirect || cluster.probing || document.querySelector('dialog[open]')) return;
   cluster.probing = true;
   const others = cluster.nodes.filter(node => node.state !== 'gone' && node.id !== cluster.self && node.address);
-  const probes = others.slice(0, maxProbedNodes).map(async node => {
+  const probes = (cluster.standby ? [cluster.standby] : others.slice(0, maxProbedNodes)).map(async node => {
     await fetch(nodeURL(node) + 'livez', {mode: 'no-cors', signal: AbortSignal.timeout(probeTimeout)});
-    return nodeURL(node);
+    return node;
   });
-  const url = await Promise.any(probes).catch(() => null);
-  if (url && cluster.failingSince) location.replace(`${url}?after=${encodeURIComponent(cluster.self)}${location.hash}`);
+  const node = await Promise.any(probes).catch(() => null);
   cluster.probing = false;
+  if (!cluster.failingSince || cluster.refusedAt) return;
+  cluster.standby = node;
+  if (node && !('token' in served)) {
+    location.replace(`${nodeURL(node)}?after=${encodeURIComponent(cluster.self)}${location.hash}`);
+  }
 }

@@ -72,6 +72,7 @@ export const shortcutsEnabled = () => loadSetting('keys') !== 'off';
 
 const shortcutHelp = {
   '/': 'search',
+  Esc: 'clear the search',
   b: 'board',
   t: 'timeline',
   l: 'list',

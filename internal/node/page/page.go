@@ -21,7 +21,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-//go:embed index.html page.css *.js views/*.js
+//go:embed *.html page.css *.js views/*.js
 var files embed.FS
 
 // Files lists the style sheet and the scripts that index.html loads, as paths relative to it.
@@ -38,6 +38,8 @@ func listFiles() []string {
 type View struct {
 	Node        string // the ID of the serving node
 	Environment Environment
+	User        string         // the name of the caller, if authenticated
+	HasToken    bool           // the caller has sent a token, which a browser sends to no other node
 	May         string         // the caller's permissions, separated by commas
 	MayTail     bool           // the caller may read the messages of resources
 	Known       bool           // the caller is authenticated, or the node requires no token
@@ -93,16 +95,27 @@ func (v View) Failing() (n int) {
 	return n
 }
 
-var indexTemplate = sync.OnceValue(func() *template.Template { return template.Must(template.ParseFS(files, "index.html")) })
+var templates = sync.OnceValue(func() *template.Template { return template.Must(template.ParseFS(files, "*.html")) })
 
-// Write renders index.html to w, with its Content-Security-Policy.
+// Write renders index.html to w.
 func Write(w http.ResponseWriter, v View) error {
+	return writeTemplate(w, http.StatusOK, "index.html", v, v.Nodes)
+}
+
+// WriteRefusal renders the page that tells a browser why it was refused, and offers to sign in.
+func WriteRefusal(w http.ResponseWriter, status int, reason string) error {
+	return writeTemplate(w, status, "refusal.html", reason, nil)
+}
+
+// writeTemplate renders a template to w, with a Content-Security-Policy that lets the page probe nodes.
+func writeTemplate(w http.ResponseWriter, status int, name string, data any, nodes []cluster.NodeInfo) error {
 	var body bytes.Buffer
-	if err := indexTemplate().Execute(&body, v); err != nil {
+	if err := templates().ExecuteTemplate(&body, name, data); err != nil {
 		return fmt.Errorf("write page: %w", err)
 	}
-	w.Header().Set("Content-Security-Policy", buildCSP(v.Nodes))
+	w.Header().Set("Content-Security-Policy", buildCSP(nodes))
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	w.WriteHeader(status)
 	_, err := w.Write(body.Bytes())
 	return err
 }

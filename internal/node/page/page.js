@@ -1,22 +1,23 @@
 // The entry point: routes the URL fragment to a view, renders the page, and handles input.
 import {actions, applyTheme} from './actions.js';
 import {updateAlarmBanner} from './alarm.js';
-import {served} from './api.js';
+import {forbidChangesWhile, mayOperate, served} from './api.js';
 import * as commands from './commands.js';
-import {resourceURL, searchURL, viewURL} from './components.js';
+import {resourceURL, searchURL, signInURL, viewURL} from './components.js';
+import {describeConnection, renderConnectionWarning} from './connection.js';
 import {isDialogOpen, runAction, shortcutsEnabled} from './dialogs.js';
 import {el, morph, select} from './dom.js';
 import {differsFromUTC, formatTime, formatUTC, pluralize, second} from './format.js';
 import {countResources, findNode, listResources, recountNodes} from './model.js';
 import {refreshSchedules} from './schedules.js';
-import {compareSeverity, compileQuery, isUnassigned} from './search.js';
-import {isRewound, live, now, outdatedSince, rewindTo, scheduleRender, setRenderer, state} from './state.js';
-import {renderHeadline, renderOutage} from './summary.js';
+import {isUnassigned} from './search.js';
+import {isRewound, live, now, rewindTo, scheduleRender, setRenderer, state} from './state.js';
+import {renderOutage} from './summary.js';
 import * as tail from './tail.js';
 import {animateMovedCells, renderBoard} from './views/board.js';
 import {timeAtPointer} from './views/charts.js';
 import {deselectCell, paintGrids, selectCellAtPointer, selectCellByKey} from './views/grid.js';
-import {renderList, searchDebounce} from './views/list.js';
+import {renderList, searchDebounce, searchResources} from './views/list.js';
 import {renderNode} from './views/node.js';
 import {renderResource} from './views/resource.js';
 import {renderSchedule, renderSchedules} from './views/schedules.js';
@@ -29,10 +30,7 @@ const searchBox = select('#q');
 const views = {
   board: {render: renderBoard, command: commands.overview},
   timeline: {render: renderTimeline, command: commands.history},
-  list: {
-    render: renderList,
-    command: () => commands.search(state.query, [...new Set(listResources(state.cluster).map(({kind}) => kind))]),
-  },
+  list: {render: renderList, command: () => commands.search(state.query)},
   resource: {render: renderResource, command: (kind, id) => commands.explain(`${kind}/${id}`)},
   schedules: {render: renderSchedules, command: commands.schedules},
   schedule: {render: renderSchedule, command: commands.describeSchedule},
@@ -44,9 +42,18 @@ const views = {
 
 const showsSchedules = view => view === 'schedules' || view === 'schedule';
 
+// decodeEscapes decodes a run of escapes such as %C3%A9. It returns them unchanged if they are not UTF-8.
+function decodeEscapes(text) {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    return text;
+  }
+}
+
 // parseRoute splits the URL fragment: #/node/a has the name node and the args [a], and #/list?a has the query a.
 function parseRoute() {
-  const route = decodeURIComponent(location.hash.slice(2));
+  const route = location.hash.slice(2).replace(/(%[\da-f]{2})+/gi, decodeEscapes);
   if (route.startsWith('list?')) return {name: 'list', args: [], query: route.slice('list?'.length)};
   const [name, ...args] = route.split('/');
   return {name, args};
@@ -60,22 +67,17 @@ function renderPage() {
     state.query = query;
     if (document.activeElement !== searchBox) searchBox.value = query;
   }
-  const name = views[requested] ? requested : 'board';
+  const name = Object.hasOwn(views, requested) ? requested : 'board';
   refreshSchedules(showsSchedules(name));
-  const content = live.loaded ? views[name].render(...args) : renderHeadline();
-  morph(select('#view'), el('main', {id: 'view', tabindex: -1, 'data-view': name}, renderOutage(), content));
+  const content = live.loaded ? views[name].render(...args) : el('h1', {}, 'The state of the cluster is unknown.');
+  const warnings = [renderConnectionWarning(), renderOutage()];
+  morph(select('#view'), el('main', {id: 'view', tabindex: -1, 'data-view': name}, warnings, content));
   paintGrids();
   animateMovedCells();
   updateTitle(['resource', 'node', 'schedule'].includes(name) ? args.at(-1) : name);
   updateHeader(name);
   updateAlarmBanner();
   updateFooter(views[name].command(...args));
-}
-
-// describeConnection returns a short warning if the page's data is not current, or else ''.
-function describeConnection() {
-  if (outdatedSince()) return 'no updates';
-  return state.cluster.outage ? 'no etcd' : '';
 }
 
 function updateTitle(subject) {
@@ -96,6 +98,8 @@ function updateHeader(view) {
   for (const link of document.querySelectorAll('nav a'))
     link.toggleAttribute('aria-current', link.hash === '#/' + view);
   select('nav [href="#/schedules"]').hidden = !live.schedules.exist && !showsSchedules(view);
+  select('#sign-in')?.setAttribute('href', signInURL());
+  select('#user')?.toggleAttribute('hidden', live.refusedAt > 0);
   select('#pause').textContent = describePauseButton();
   select('#pause').setAttribute('aria-pressed', String(Boolean(state.frozenAt)));
   document.documentElement.classList.toggle('past', isRewound());
@@ -113,7 +117,8 @@ function updateFooter(command) {
     const buttons = live.nodes
       .filter(node => node.state !== 'gone')
       .map(node => el('button', {'data-do': 'kill', 'data-node': node.id}, node.id));
-    morph(killControls, el('span', {id: 'kill', class: 'js'}, 'kill the worker of ', buttons));
+    const attributes = {id: 'kill', class: 'js', hidden: !mayOperate()};
+    morph(killControls, el('span', attributes, 'kill the worker of ', buttons));
   }
 }
 
@@ -165,16 +170,19 @@ const shortcuts = {
 function handleKeyDown(event) {
   const {target, key} = event;
   if (isGrid(target) && selectCellByKey(target, key)) return event.preventDefault();
-  if (target === searchBox && key === 'Escape') {
-    state.query = searchBox.value = '';
-    searchBox.blur();
-    return renderPage();
-  }
+  if (key === 'Escape' && !isDialogOpen()) return clearSearch();
   const hasModifier = event.ctrlKey || event.metaKey || event.altKey;
   const isBusy = isDialogOpen() || target.matches('input, textarea');
   if (hasModifier || isBusy || !shortcutsEnabled() || !shortcuts[key]) return;
   event.preventDefault();
   shortcuts[key]();
+  renderPage();
+}
+
+function clearSearch() {
+  state.query = searchBox.value = '';
+  searchBox.blur();
+  if (parseRoute().query) history.replaceState(null, '', '#/list');
   renderPage();
 }
 
@@ -192,7 +200,7 @@ function handleSearchSubmit(event) {
   event.preventDefault();
   searchBox.blur();
   const node = findNode(state.cluster, state.query);
-  const matches = listResources(state.cluster).filter(compileQuery(state.query)).sort(compareSeverity);
+  const matches = searchResources(state.query).resources;
   const opensResource = matches.length === 1 || (matches.length > 1 && parseRoute().name === 'list');
   if (node || opensResource) {
     location.hash = node ? viewURL('node', node.id) : resourceURL(matches[0]);
@@ -228,6 +236,7 @@ function showFailoverNotice() {
 }
 
 setRenderer(renderPage);
+forbidChangesWhile(() => isRewound() || live.refusedAt > 0);
 document.addEventListener('click', handleClick);
 document.addEventListener('pointermove', handlePointerMove);
 document.addEventListener('keydown', handleKeyDown);

@@ -15,7 +15,7 @@ export function refreshSchedules(isShown) {
   const age = Date.now() - receivedAt;
   let failure = error;
   if (live.outage) failure = 'this node has no contact with etcd';
-  else if (outdatedSince()) failure = `${live.self} is not responding`;
+  else if (outdatedSince()) failure = 'the page receives no updates';
   else if (exist && age > maxReportAge) failure ||= `the last report is ${formatElapsed(age)} old`;
   live.schedules = failure ? {exist, error: failure} : {exist, items: value?.items};
 }

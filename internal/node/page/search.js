@@ -1,5 +1,6 @@
 // Classification of resources, and the search syntax.
 import {served} from './api.js';
+import {describePhase} from './components.js';
 import {second} from './format.js';
 import {findNode, listResources} from './model.js';
 import {now, state} from './state.js';
@@ -107,6 +108,13 @@ function matchesTerm(resource, term) {
     case 'phase':
       return matchesStates(resource, value.split(','));
   }
-  const message = resource.error ?? resource.detail ?? '';
-  return resource.key.toLowerCase().includes(term) || holder === term || message.toLowerCase().includes(term);
+  return holder === term || describeRow(resource).toLowerCase().includes(term);
+}
+
+// describeRow returns the words of a resource's row in the list, with its state also as the API spells it. It must
+// agree with describeRow in internal/control/filter.go.
+function describeRow(resource) {
+  const phase = describePhase(resource);
+  const reason = resource.error ?? resource.detail;
+  return [resource.key, phase, phase.replace(/(?<!:) /g, '_'), resource.holder, reason].join(' ');
 }

@@ -8,7 +8,6 @@ import {
   formatAge,
   formatCount,
   formatDuration,
-  formatElapsed,
   formatTime,
   hour,
   isOrAre,
@@ -132,12 +131,10 @@ export function renderOutage() {
 export function renderHeadline() {
   if (showsOutage()) return null;
   const resources = listResources(state.cluster);
-  const outdated = outdatedSince();
-  const pastTime = isRewound() ? state.frozenAt : outdated;
+  const pastTime = isRewound() ? state.frozenAt : outdatedSince();
   return el(
     'div',
     {class: 'headline'},
-    outdated > 0 && renderOutdatedWarning(outdated),
     el('h1', {'aria-live': 'polite'}, describeHealth(resources, pastTime), describeTroubledSchedules()),
     el(
       'p',
@@ -160,16 +157,6 @@ export function renderUnknownSchedules() {
   const {error} = readSchedules();
   if (!error) return null;
   return el('p', {class: 'silent'}, renderMarker('trouble'), `The state of the schedules is unknown: ${error}.`);
-}
-
-function renderOutdatedWarning(since) {
-  return el(
-    'p',
-    {class: 'silent', role: 'alert'},
-    renderMarker('trouble'),
-    `No updates for ${formatElapsed(Date.now() - since)}: ${live.failure || `${live.self} is not responding`}. `,
-    'The data below may be out of date. Reconnecting…',
-  );
 }
 
 // describeHealth counts the unassigned and the troubled resources. pastTime is 0 if the counts are current.

@@ -6,13 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/node/page"
 )
+
+// clientHeader names the client in the responses of a node that has access control.
+const clientHeader = "Drm-Client"
 
 // withAuthorization returns a handler that serves route only to authorized clients.
 func (s *server) withAuthorization(route route) http.HandlerFunc {
@@ -26,11 +31,11 @@ func (s *server) withAuthorization(route route) http.HandlerFunc {
 			record.by = client.name
 		}
 		if err != nil {
-			if status, _ := StatusOf(err); status == http.StatusUnauthorized {
-				setAuthChallenge(w)
-			}
-			s.writeError(w, err)
+			s.refuse(w, r, err)
 			return
+		}
+		if s.Access.Asks() {
+			w.Header().Set(clientHeader, url.PathEscape(client.name))
 		}
 		if route.method == http.MethodGet && s.Access.Asks() {
 			s.serveUntilRevoked(route, client, w, r)
@@ -61,10 +66,26 @@ func (s *server) serveUntilRevoked(route route, client principal, w http.Respons
 	route.serve(w, r.Clone(ctx))
 }
 
-// setAuthChallenge sets the WWW-Authenticate headers, which make browsers prompt for a token.
-func setAuthChallenge(w http.ResponseWriter) {
-	w.Header().Add("WWW-Authenticate", "Bearer")
-	w.Header().Add("WWW-Authenticate", `Basic realm="drm, with a token as the password"`)
+// refuse responds with err, an error of authorize. A browser that asked for the web page gets a page that offers to sign
+// in.
+func (s *server) refuse(w http.ResponseWriter, r *http.Request, err error) {
+	status, _ := StatusOf(err)
+	offersSignIn := r.URL.Path == "/" && acceptsHTML(r) && s.Access.Asks() && s.Access.accessFile != nil
+	if offersSignIn && r.URL.Query().Has(signInParam) {
+		status = http.StatusUnauthorized // after a 403, the browser would keep sending the token that can't read
+	}
+	if status == http.StatusUnauthorized {
+		w.Header().Add("WWW-Authenticate", "Bearer")
+		// This challenge makes a browser prompt for a token, and withhold the response from a script until then.
+		if r.Header.Get("X-Requested-With") == "" && r.Header.Get("Accept") != "text/event-stream" {
+			w.Header().Add("WWW-Authenticate", `Basic realm="drm, with a token as the password"`)
+		}
+	}
+	if offersSignIn {
+		s.logResponseError(page.WriteRefusal(w, status, err.Error()))
+	} else {
+		s.writeError(w, err)
+	}
 }
 
 const readOnlyMessage = "this node accepts no writes over HTTP (--read-only)"

@@ -230,8 +230,7 @@ func (s *server) serveWebPage(w http.ResponseWriter, r *http.Request) {
 	client, _ := s.Access.authenticate(r) // the request is already authorized
 	if r.URL.Query().Has(signInParam) {
 		if client.name == anonymousName && s.Access.Asks() {
-			setAuthChallenge(w)
-			s.writeError(w, httpError{http.StatusUnauthorized, errNoCredentials.Error()})
+			s.refuse(w, r, httpError{http.StatusUnauthorized, errNoCredentials.Error()})
 			return
 		}
 		w.Header().Set("Location", "./") // http.Redirect would make it absolute, which leaves a reverse proxy's sub-path
@@ -245,6 +244,9 @@ func (s *server) serveWebPage(w http.ResponseWriter, r *http.Request) {
 	v := page.View{
 		Node: s.Node, Environment: s.Environment, May: client.permissions.String(), Known: client.name != anonymousName || !s.Access.Asks(), Dev: s.Dev,
 		StateWords: strings.Join(control.StateWords(), " "), MayTail: mayTail, Alarm: s.Control.Alarm(),
+	}
+	if client.name != anonymousName {
+		v.User, v.HasToken = client.name, requestToken(r) != ""
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()

@@ -92,7 +92,7 @@ func (s *server) denyCrossOrigin(w http.ResponseWriter, r *http.Request) {
 // serveIndex serves the web page to browsers. To other clients it lists the routes, as JSON or text according to
 // Accept.
 func (s *server) serveIndex(w http.ResponseWriter, r *http.Request) {
-	if strings.Contains(r.Header.Get("Accept"), "text/html") && !s.probesOnly {
+	if acceptsHTML(r) && !s.probesOnly {
 		s.serveWebPage(w, r)
 		return
 	}
@@ -123,6 +123,9 @@ func (s *server) serveIndex(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Write(body.Bytes()) //nolint:errcheck // fails only if the client is gone
 }
+
+// acceptsHTML reports whether r comes from a browser that navigates.
+func acceptsHTML(r *http.Request) bool { return strings.Contains(r.Header.Get("Accept"), "text/html") }
 
 type invalidSpecResponse struct {
 	Error    string            `json:"error"`

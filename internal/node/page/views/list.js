@@ -11,26 +11,27 @@ import {
   renderTable,
   searchURL,
 } from '../components.js';
+import {describePastTime} from '../connection.js';
 import {el} from '../dom.js';
 import {formatCount, formatDuration, isOrAre, pluralize, second} from '../format.js';
 import {countResources, parseResource} from '../model.js';
 import {compareSeverity, compileQuery, findUnknownStates, toneOf} from '../search.js';
-import {live, now, state} from '../state.js';
+import {live, now, outdatedSince, state} from '../state.js';
 
 export const searchDebounce = 400; // milliseconds without typing before a search is sent to the node
 export const pageSize = 500; // rows that "Show more" adds
 
-// searchResources returns {resources, total}. In a very large cluster only the node knows all resources. Until the node
-// has responded, the result also has pending, the readCached response.
-function searchResources(query) {
+// searchResources returns {resources, total}, with the most urgent resources first. In a very large cluster only the
+// node knows all resources. Until the node has responded, the result also has pending, the readCached response.
+export function searchResources(query) {
   if (!live.groups || !query) {
-    const resources = [...state.cluster.resources.values()].filter(compileQuery(query));
+    const resources = [...state.cluster.resources.values()].filter(compileQuery(query)).sort(compareSeverity);
     return {resources, total: resources.length};
   }
   const isTyping = Date.now() < state.queryTypedAt + searchDebounce;
   const response = isTyping ? {} : readCached(live, `v1/board?q=${encodeURIComponent(query)}`, 5 * second);
   if (!response.value) return {resources: [], total: 0, pending: response};
-  const resources = response.value.resources.map(parseResource);
+  const resources = response.value.resources.map(parseResource).sort(compareSeverity);
   return {resources, total: response.value.matches ?? resources.length};
 }
 
@@ -44,11 +45,11 @@ export function renderList() {
     el(
       'div',
       {class: 'headline'},
-      el('h1', {}, pending ? ['Searching for ', el('q', {}, query)] : describeResults(total)),
+      el('h1', {}, pending ? ['Searching for ', el('q', {}, query)] : [describePastTime(), describeResults(total)]),
       findUnknownStates(query).map(renderUnknownState),
       renderSearchHint(),
     ),
-    pending ? renderLoading(pending) : renderResults(resources.sort(compareSeverity).slice(0, listLimit)),
+    pending ? renderLoading(pending) : renderResults(resources.slice(0, listLimit)),
     remaining > 0 && el('button', {'data-do': 'more'}, `Show ${Math.min(pageSize, remaining)} more`),
   );
 }
@@ -74,7 +75,7 @@ function renderSearchHint() {
   const node = state.cluster.nodes[0]?.id ?? 'a';
   const examples = ['state:troubled', 'state:pending', 'state:paused', 'kind:webhook', 'node:' + node];
   const links = examples.map((query, i) => [i ? ', ' : '', el('a', {class: 'id', href: searchURL(query)}, query)]);
-  return renderNote('Search by ID, or by ', links, '. Enter opens the first result.');
+  return renderNote('Search for any word of a row, or by ', links, '. Enter opens the first result.');
 }
 
 function renderResults(resources) {
@@ -83,7 +84,7 @@ function renderResults(resources) {
     return renderTable({columns: ['resource', 'phase', 'holder', 'since', 'reason'], rows});
   }
   if (state.cluster.groups && !state.query) return el('p', {}, 'Search to see other resources.');
-  return el('p', {}, 'No matches. A word matches any part of an ID, and all words must match.');
+  return el('p', {}, 'No matches. Each word must occur in the name, phase, holder or reason.');
 }
 
 function renderRow(resource, reason) {
@@ -93,7 +94,7 @@ function renderRow(resource, reason) {
     el('th', {scope: 'row'}, renderResourceLink(resource.key)),
     el('td', {}, renderMarker(toneOf(resource)), describePhase(resource)),
     el('td', {}, resource.holder ? renderNodeLink(resource.holder) : '–'),
-    el('td', {}, formatDuration(now() - resource.since)),
+    el('td', {}, formatDuration((outdatedSince() || now()) - resource.since)),
     el('td', {class: 'soft'}, reason),
   );
 }

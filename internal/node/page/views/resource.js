@@ -1,5 +1,5 @@
 // The view of one resource: its state, placement, previous holders, messages and spec.
-import {mayOperate, readCached, served} from '../api.js';
+import {mayOperate, mayPause, readCached, served} from '../api.js';
 import * as commands from '../commands.js';
 import {
   describePhase,
@@ -13,6 +13,7 @@ import {
   renderTime,
   searchURL,
 } from '../components.js';
+import {describePastTime} from '../connection.js';
 import {historyHours} from '../data.js';
 import {el} from '../dom.js';
 import {
@@ -28,7 +29,7 @@ import {
 } from '../format.js';
 import {isHealthChange, isUnplanned, listMoves, parseHistory, parseResource} from '../model.js';
 import {toneOf} from '../search.js';
-import {live, now, state} from '../state.js';
+import {live, now, outdatedSince, state} from '../state.js';
 import * as tail from '../tail.js';
 import {renderResourceChart} from './charts.js';
 import {renderDeliveries} from './deliveries.js';
@@ -65,7 +66,13 @@ export function renderResource(kind, id) {
         renderPlacement(resource, explanation),
         renderSection('Holder history', history.value ? renderHolders(resource, events) : renderLoading(history)),
       ),
-      el('div', {}, isLive && resource.holder && renderRate(resource), renderRecentErrors(events), renderSpec(details)),
+      el(
+        'div',
+        {},
+        isLive && resource.holder && renderRate(resource),
+        renderSection('Recent errors', history.value ? renderRecentErrors(events) : renderLoading(history)),
+        renderSpec(details),
+      ),
     ),
   );
 }
@@ -93,9 +100,8 @@ function renderNotFound(key, id, isLoading) {
 }
 
 function renderTitle(resource) {
-  const {key, kind, holder, since} = resource;
+  const {kind, holder, since} = resource;
   const tone = toneOf(resource);
-  const mayRestart = ['running', 'done'].includes(resource.phase) && !state.frozenAt && mayOperate();
   return el(
     'div',
     {class: 'headline'},
@@ -104,14 +110,28 @@ function renderTitle(resource) {
     el(
       'p',
       {class: 'state ' + tone},
+      describePastTime(),
       renderMarker(tone),
       el('b', {}, describePhase(resource)),
       holder && [' on ', renderNodeLink(holder)],
-      since ? ` for ${formatDuration(now() - since)}` : '',
+      since ? ` for ${formatDuration((outdatedSince() || now()) - since)}` : '',
       holder && el('span', {class: 'soft'}, `, epoch ${resource.epoch}`),
     ),
-    mayRestart && el('div', {class: 'acts'}, el('button', {'data-do': 'restart', 'data-r': key}, 'Restart…')),
+    !state.frozenAt && el('div', {class: 'acts'}, renderOperations(resource)),
   );
+}
+
+// renderOperations returns a button for each operation, or its command if the user lacks the permission.
+function renderOperations({key, phase, reason}) {
+  const operations = [
+    ['running', 'done'].includes(phase) && ['restart', 'Restart…', mayOperate()],
+    phase === 'paused' && ['resumeResource', 'Resume', mayPause()],
+    phase !== 'paused' && reason !== 'invalid' && ['pauseResource', 'Pause…', mayPause()], // a pause edits the spec
+  ].filter(Boolean);
+  const controls = operations.map(([action, label, isAllowed]) =>
+    isAllowed ? el('button', {'data-do': action, 'data-r': key}, label) : el('code', {}, commands[action](key)),
+  );
+  return [controls, operations.some(([, , isAllowed]) => !isAllowed) && renderSignInLink()];
 }
 
 function renderError(resource, status) {
@@ -163,7 +183,7 @@ function renderCandidate(node, target) {
     'tr',
     {class: className},
     el('th', {scope: 'row'}, renderNodeLink(node.node)),
-    el('td', {}, el('span', {class: 'sign', 'aria-hidden': 'true'}, sign), verdict),
+    el('td', {class: 'verdict'}, el('span', {class: 'sign', 'aria-hidden': 'true'}, sign), verdict),
     el('td', {}, formatCount(node.load), node.capacity != null && ` of ${formatCount(node.capacity)}`),
     el('td', {}, node.weight),
   );
@@ -211,10 +231,8 @@ function renderRecentErrors(events) {
   const items = errors.map(error =>
     el('li', {}, el('span', {}, renderTime(error.at)), el('p', {}, capitalize(error.note ?? ''))),
   );
-  return renderSection(
-    'Recent errors',
-    items.length ? el('ol', {class: 'events brief'}, items) : renderNote(`None in the last ${historyHours} hours.`),
-  );
+  if (!items.length) return renderNote(`None in the last ${historyHours} hours.`);
+  return el('ol', {class: 'events brief'}, items);
 }
 
 // Indentation grows with the square of the depth, so a deeper spec is shown on one line.
