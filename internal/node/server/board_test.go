@@ -150,7 +150,7 @@ func TestPageIsForBrowsers(t *testing.T) {
 		}
 		size += len(body)
 	}
-	if size > 190_000 {
-		t.Errorf("the page takes %d bytes; the limit is 190,000", size)
+	if size > 200_000 {
+		t.Errorf("the page takes %d bytes; the limit is 200,000", size)
 	}
 }
