@@ -2,6 +2,7 @@ package footprint
 
 import (
 	"cmp"
+	"io/fs"
 	"math"
 	"os"
 	"runtime"
@@ -48,10 +49,13 @@ func newAccount(readSystem func() int64) *account {
 	return a
 }
 
-// readSystemLimit returns nine tenths of the memory of the process's cgroup or of the machine, whichever is less. The
-// rest is for the supervisor, the executable and the kernel.
-func readSystemLimit() int64 {
-	return findLowestLimit(memlimit.FromCgroup, memlimit.FromSystem) / 10 * 9
+// readSystemLimit returns nine tenths of the memory at which the process's cgroup is killed or throttled, or of the
+// machine's, whichever is least. The rest is for the supervisor, the executable and the kernel.
+func readSystemLimit() int64 { return readSystemLimitIn(os.DirFS("/")) }
+
+// readSystemLimitIn is readSystemLimit with the root of the file system in which it looks for memory.high.
+func readSystemLimitIn(root fs.FS) int64 {
+	return findLowestLimit(memlimit.FromCgroup, memlimit.Limit(readMemoryHigh(root)), memlimit.FromSystem) / 10 * 9
 }
 
 // findLowestLimit returns the lowest limit of those sources that have one.
