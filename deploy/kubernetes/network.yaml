@@ -14,8 +14,9 @@ spec:
     - from: [{namespaceSelector: {}}] # Prometheus, in any namespace
       ports: [{port: metrics}]
   egress:
-    - to: [{namespaceSelector: {}}]
-      ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
+    # DNS, at any address. NodeLocal DNSCache and Cloud DNS answer on the machine's network, which no pod selector
+    # matches, at a link-local address or the Service's. To narrow this, add the nameserver of your pods' resolv.conf.
+    - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
     # If you use your own etcd, list its pods or addresses here.
     - to: [{podSelector: {matchLabels: {app.kubernetes.io/name: etcd}}}]
       ports: [{port: 2379}]
