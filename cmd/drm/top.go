@@ -61,6 +61,9 @@ type nodeRates struct {
 
 // run prints the rates once or, on a terminal, redraws them until ctx ends.
 func (c *topCommand) run(ctx context.Context) error {
+	if c.limit.wasZero { // shows only nodes, and not all resources as in other commands
+		c.limit.n = 0
+	}
 	live := !c.once && c.output != "json" && terminal.File(c.stdout) != nil
 	for {
 		loads, err := c.fetchRates(ctx)
@@ -92,7 +95,7 @@ func (c *topCommand) fetchRates(ctx context.Context) ([]nodeRates, error) {
 	nodes := control.LiveNodes(s)
 	loads := make([]nodeRates, len(nodes))
 	server.CallEach(ctx, nodes, func(ctx context.Context, i int, n cluster.Node) {
-		resp, err := caller.Rates(ctx, n, cluster.Key{}, "")
+		resp, err := caller.NodeRates(ctx, n, c.limit.n)
 		if err != nil {
 			loads[i] = nodeRates{Node: n.ID, Error: terminal.Sanitize(err.Error())}
 			return
@@ -107,11 +110,7 @@ func (c *topCommand) printRates(loads []nodeRates) error {
 	if c.output == "json" {
 		return printJSON(c.stdout, loads)
 	}
-	maxRows := c.limit.n
-	if c.limit.wasZero { // as released
-		maxRows = 0
-	}
-	_, err := c.stdout.Write(c.formatTables(loads, maxRows))
+	_, err := c.stdout.Write(c.formatTables(loads, c.limit.n))
 	return err
 }
 

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -357,13 +358,14 @@ func (s *server) findResource(ctx context.Context, key cluster.Key) (cluster.Res
 	return s.Cluster.Resource(ctx, key)
 }
 
-// Rates fetches the per-second rates of a node's resources, or of one resource if key is not zero. by is the ID of the
-// forwarding node, or empty.
+// Rates fetches the per-second rates of one resource from a node. by is the ID of the forwarding node, or empty.
 func (c *Caller) Rates(ctx context.Context, node cluster.Node, key cluster.Key, by string) (*rates.Report, error) {
-	path := "/v1/rates"
-	if key != (cluster.Key{}) {
-		path += "?resource=" + url.QueryEscape(key.String())
-	}
 	result := &rates.Report{}
-	return result, c.Read(ctx, node, path, by, result)
+	return result, c.Read(ctx, node, "/v1/rates?resource="+url.QueryEscape(key.String()), by, result)
+}
+
+// NodeRates fetches the per-second rates of a node and of its n busiest resources, or of defaultRates if that is more.
+func (c *Caller) NodeRates(ctx context.Context, node cluster.Node, n int) (*rates.Report, error) {
+	result := &rates.Report{}
+	return result, c.Read(ctx, node, "/v1/rates?limit="+strconv.Itoa(max(n, defaultRates)), "", result)
 }
