@@ -126,8 +126,7 @@ func TestKilledDevLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-// A worker whose supervisor is killed leaves the cluster and ends. On a busy machine, the 3 s in which drm dev's nodes
-// drain may end before any hand-off, so test/integration checks those.
+// A worker whose supervisor is killed leaves the cluster and ends. test/integration checks its hand-offs.
 func TestOrphanedWorkerExits(t *testing.T) {
 	t.Parallel()
 	r, banner := startDev(t, "--restart", "0")

@@ -125,7 +125,7 @@ func (d *devCluster) nodeFlags() []string {
 		level = "info" // the board needs the info records
 	}
 	return []string{
-		"--endpoints=http://" + d.etcdAddress, "--ttl=" + d.TTL.String(), "--drain-timeout=3s", "--dev", "--environment=dev",
+		"--endpoints=http://" + d.etcdAddress, "--ttl=" + d.TTL.String(), "--dev", "--environment=dev",
 		"--egress-allow-loopback", "--secret-dir=/", "--secret-env=*", "--log-format=json", "--log-level=" + level,
 	}
 }
@@ -178,8 +178,9 @@ func (d *devCluster) isDone() bool {
 	return true
 }
 
-// shutdownTimeout is how long nodes may take to exit before they are killed.
-const shutdownTimeout = 10 * time.Second
+// shutdownTimeout is how long nodes may take to exit before they are killed. It exceeds the default of
+// --drain-timeout, 20 s, in which they deliver their buffers.
+const shutdownTimeout = 30 * time.Second
 
 // stopNodes sends SIGTERM to all running nodes. The first call makes them leave gracefully, and the second stops them
 // immediately.
