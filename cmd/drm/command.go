@@ -98,7 +98,8 @@ The exit code is the command's, or 128+n after signal n, except:
    75  the command was not started because --wait expired
   124  the command exited with 0, but drm stopped a process that outlived it, other than a daemon
   126  the command can't be executed
-  127  the command was not found`
+  127  the command was not found
+  134  drm crashed, if it has printed a stack trace`
 
 func newExec(p process) *cobra.Command {
 	s := &execSettings{env: parseEnv(p.env), wait: forever}

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/internal/node"
+	"github.com/drm-cluster/drm/internal/node/supervise"
 )
 
 // Exit codes. 69 to 78 follow sysexits.h; 124 follows timeout(1); 126 and 127 follow the shell.
@@ -41,6 +42,7 @@ var exitCodes = []struct {
 	{exitCutOff, "The command of drm exec exited with 0, but drm had to stop a process that outlived it. Its work may be incomplete."},
 	{exitCannotRun, "The command of drm exec can't be executed."},
 	{exitNotFound, "The command of drm exec was not found."},
+	{supervise.ExitCrashed, "drm crashed, and has printed a stack trace. systemd may show this as the signal ABRT. Restart."},
 }
 
 // signalExitHelp describes the exit codes above 128.
@@ -76,7 +78,9 @@ func helpTopics() []*cobra.Command {
 	for _, e := range exitCodes {
 		fmt.Fprintf(codes, "%5d  %s\n", e.code, e.meaning)
 	}
-	fmt.Fprintf(codes, "128+n  %s\n\nOtherwise, once its command has run, drm exec exits with the command's code.\nFor systemd: Restart=on-failure and RestartPreventExitStatus=2 78.", signalExitHelp)
+	fmt.Fprintf(codes, "128+n  %s\n\nOtherwise, once its command has run, drm exec exits with the command's code.\n"+
+		"For systemd: Restart=on-failure and RestartPreventExitStatus=2 78. Leave the latter out for drm exec without\n"+
+		"--cron, where these codes may be the command's.", signalExitHelp)
 	return []*cobra.Command{
 		{Use: "exit-codes", Short: "Exit codes and their meanings", Long: codes.String()},
 		{Use: "environment", Short: "Environment variables, env files and their precedence", Long: environmentHelp},

@@ -38,21 +38,18 @@ func ReportCrashes(fd int) {
 	}
 }
 
-// readCrashCause returns the resource that has crashed the worker, or nil if none is proven to have. It doesn't block.
-func (s *supervisor) readCrashCause() *crash.Cause {
+// readCrashReport returns the runtime's report of the worker's crash, or "" if there is none. It doesn't block.
+func (s *supervisor) readCrashReport() string {
 	conn, err := s.crashPipe.SyscallConn()
 	if err != nil {
-		return nil
+		return ""
 	}
 	report, n := make([]byte, maxReportBytes), 0
 	_ = conn.Read(func(fd uintptr) bool { // after an error, the report is empty
 		n, _ = syscall.Read(int(fd), report)
 		return true // don't wait for data
 	})
-	if cause, found := crash.FindCause(string(report[:max(n, 0)])); found {
-		return &cause
-	}
-	return nil
+	return string(report[:max(n, 0)])
 }
 
 // recordCrash stores the crash for the next holder of its resource, if the given term holds that.

@@ -49,7 +49,10 @@ func Program(log *slog.Logger) (err error) {
 // superviseProgram implements Program. It should run on the main thread; see signalFilter.receive.
 func superviseProgram(log *slog.Logger) error {
 	signals := catchSignals()
-	s, err := startSelf(Options{Log: log, Signals: signals.forward, sharesGroup: true})
+	s, err := startSelf(Options{
+		Log: log, Signals: signals.forward, sharesGroup: true,
+		isCrash: func(string) bool { return false }, // the program exits as it would without a supervisor
+	})
 	if err != nil {
 		signals.stop()
 		return err
@@ -64,11 +67,16 @@ func superviseProgram(log *slog.Logger) error {
 // worker has its own process group, so that it survives a signal to the caller's group and can stop the command.
 //
 // Wrap forwards the signals that are already in signals, and all WrapperSignals. The worker initially ignores the
-// signals in ignored. reread supplies the login when etcd refuses the one that the worker has sent.
+// signals in ignored. reread supplies the login when etcd refuses the one that the worker has sent. Crashes end
+// as in Run.
 func Wrap(signals chan os.Signal, ignored []os.Signal, warn func(string), reread LoginReader) (code int, status syscall.WaitStatus, err error) {
+	abortOnCrash()
 	signal.Notify(signals, WrapperSignals()...)
 	restore := IgnoreDuringStart(signals, ignored)
-	s, err := startSelf(Options{Log: slog.New(slog.DiscardHandler), Signals: signals, warn: warn, rereadLogin: reread})
+	s, err := startSelf(Options{
+		Log: slog.New(slog.DiscardHandler), Signals: signals, warn: warn, rereadLogin: reread,
+		isCrash: func(report string) bool { return report != "" }, // without a report, the code is the command's
+	})
 	restore()
 	if err != nil {
 		return 0, 0, err

@@ -201,6 +201,8 @@ func DescribeExit(code int) string {
 		return "its worker has shut down cleanly"
 	case code == ExitFenced:
 		return "its worker was ended: it did not renew its leases, and others may take over soon"
+	case code == ExitCrashed:
+		return "its worker has crashed"
 	case code > 128:
 		return fmt.Sprintf("its worker was ended by a signal (%v)", syscall.Signal(code-128))
 	}

@@ -38,8 +38,15 @@ const (
 	CrashFD    = 5
 )
 
-// ExitFenced is the exit code of a process that was terminated because its trust deadline passed.
-const ExitFenced = 70
+const (
+	// ExitFenced is the exit code of a process that was terminated because its trust deadline passed.
+	ExitFenced = 70
+	// ExitCrashed is the exit code after a crash, as a shell reports it for a process that has aborted.
+	ExitCrashed = 128 + int(syscall.SIGABRT)
+	// exitByRuntime is the code with which Go's runtime ends a crashed process. It also means a usage error, after which
+	// service managers don't restart drm.
+	exitByRuntime = 2
+)
 
 // Options configures a supervisor. Log and Signals are required.
 type Options struct {
@@ -57,6 +64,8 @@ type Options struct {
 	sharesGroup bool
 	// forwardOnly forwards each signal immediately, without killing the worker after a second stop request.
 	forwardOnly bool
+	// isCrash reports whether a worker that has exited with exitByRuntime counts as crashed, given the runtime's report.
+	isCrash func(report string) bool
 	// warn reports a problem that must be visible even without a log. The default is Log.Error.
 	warn func(string)
 	// rereadLogin, if not nil, serves the connections that the supervisor opens with the worker's configuration.
@@ -68,7 +77,12 @@ type LoginReader = func() (user, password string, err error)
 
 // Run starts cmd as a worker and supervises it. It returns the exit code after the worker and all of its descendants
 // have exited and its leases are released. The worker inherits its pipes as ReportFD, LifelineFD and CrashFD.
+//
+// The caller must have validated the worker's settings, because Run takes the worker's code 2 for a crash, and returns
+// ExitCrashed. A crash of this process ends it with SIGABRT.
 func Run(cmd *exec.Cmd, o Options) (code int, err error) {
+	abortOnCrash()
+	o.isCrash = func(string) bool { return true } // a crash during startup leaves no report
 	s, err := startWorker(cmd, o, func(cmd *exec.Cmd, pipes ...*os.File) error {
 		cmd.ExtraFiles = pipes
 		return nil
@@ -177,6 +191,10 @@ func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 	status = s.awaitExit()
 	exitedAt := time.Now()
 	code = ExitCode(status)
+	report := s.readCrashReport()
+	if code == exitByRuntime && s.isCrash(report) {
+		code = ExitCrashed
+	}
 	if status.Signal() == syscall.SIGKILL {
 		s.checkDeadlines() // sets s.fenced if the worker's own killTimer fired first
 		if s.fenced {
@@ -193,8 +211,8 @@ func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 		level = slog.LevelWarn
 	}
 	s.Log.Log(context.Background(), level, WorkerEnded, "worker", s.worker.PID, "code", code)
-	s.cause = s.readCrashCause()
-	if c := s.cause; c != nil {
+	if c, found := crash.FindCause(report); found {
+		s.cause = &c
 		s.Log.Error("a goroutine of a resource crashed the worker", "kind", c.Key.Kind, "resource", c.Key.ID, "err", c.What)
 	}
 	if left > 0 {
