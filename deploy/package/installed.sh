@@ -11,11 +11,16 @@ getent passwd drm >/dev/null || useradd --system --gid drm --no-create-home --ho
 if [ "$(getent passwd drm | cut -d: -f6)" = / ]; then
   echo "drm: if a job of drm-cron@ needs a HOME, add HOME=$home to its file in /etc/drm/cron"
 fi
+# etcd has a user of its own, so that neither a node nor a job can read its files.
+getent group drm-etcd >/dev/null || groupadd --system drm-etcd
+getent passwd drm-etcd >/dev/null ||
+  useradd --system --gid drm-etcd --no-create-home --home-dir /var/lib/drm-etcd --shell /usr/sbin/nologin drm-etcd
 chgrp drm /etc/drm/drm.env /etc/drm/secrets
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
   systemctl try-restart drm # on an upgrade; other nodes take over during the restart
-  # Instances of drm-cron@ keep running, because a restart could interrupt a long run.
+  # Instances of drm-cron@ keep running, because a restart could interrupt a long run. So does drm-etcd, whose program
+  # is not in this package.
 fi
 if [ -z "$2" ] && [ "$1" != 2 ]; then # first install: dpkg passes the old version, rpm the number of versions
   echo 'drm: set DRM_ENDPOINTS in /etc/drm/drm.env, then run: systemctl enable --now drm'

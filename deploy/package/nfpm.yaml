@@ -18,6 +18,8 @@ contents:
   - {src: LICENSE, dst: /usr/share/doc/drm/copyright}
   - {src: deploy/systemd/drm.service, dst: /usr/lib/systemd/system/drm.service}
   - {src: deploy/systemd/drm-cron@.service, dst: /usr/lib/systemd/system/drm-cron@.service}
+  - {src: deploy/systemd/drm-etcd.service, dst: /usr/lib/systemd/system/drm-etcd.service}
+  - {src: deploy/systemd/etcd.env, dst: /etc/drm/etcd.env, type: config|noreplace, file_info: {mode: 0644}}
   # This file may contain passwords. installed.sh sets its group to drm.
   - {src: deploy/systemd/drm.env, dst: /etc/drm/drm.env, type: config|noreplace, file_info: {mode: 0640}}
   - {src: deploy/systemd/secrets.env, dst: /etc/drm/secrets.env, type: config|noreplace, file_info: {mode: 0600}}
