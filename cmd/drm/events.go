@@ -252,6 +252,9 @@ func (o *operator) printEvents(ctx context.Context, topic string, after *events.
 	if n == 0 {
 		fmt.Fprintf(o.stderr, "drm: topic %s has no events in that range; add one with drm publish %[1]s\n", topic)
 	}
+	if found.Cut {
+		defer fmt.Fprintln(o.stderr, "drm: older events don't fit into 4 MiB; list them with --after 0")
+	}
 	if found.More && n > 0 {
 		defer fmt.Fprintf(o.stderr, "drm: there are more events; list them with --after %s\n", found.Events[n-1].At)
 	}

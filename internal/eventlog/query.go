@@ -72,6 +72,7 @@ func Read(ctx context.Context, store *lease.Store, l Listed) (events.Event, erro
 type Excerpt struct {
 	Events []events.Event
 	More   bool
+	Cut    bool // maxExcerptBytes has left out the oldest of the last events
 }
 
 // maxExcerptBytes limits the total size of the values in an Excerpt, unless a single event is larger.
@@ -102,7 +103,7 @@ func Look(ctx context.Context, store *lease.Store, topic string, after *events.P
 	}
 	if after == nil {
 		slices.Reverse(found)
-		return Excerpt{Events: found}, nil
+		return Excerpt{Events: found, Cut: cut}, nil
 	}
 	return Excerpt{Events: found, More: more || cut}, nil
 }
