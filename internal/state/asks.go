@@ -174,6 +174,22 @@ func (p *Page) Pending() []Ask {
 	})
 }
 
+// takenName is the name of the key that Take writes. Only its revision matters, and Load omits it.
+const takenName = "taken"
+
+// Take announces that the run is about to execute ask, and returns false if ask has been withdrawn or the claim is lost.
+// Pending may lag behind a withdrawal, so a run must not execute a request of Request that it hasn't taken. Take can be
+// called again after any error.
+func (p *Page) Take(ctx context.Context, ask Ask) (bool, error) {
+	answer, err := p.book.store.Commit(ctx, []cluster.Op{{
+		If: []cluster.Guard{p.claim, {Path: cluster.AskPath(p.key, ask.Name), Rev: ask.Rev}}, Path: cluster.StatePath(p.key, takenName),
+	}})
+	if err != nil {
+		return false, fmt.Errorf("take a request to %s: %w", p.key, err)
+	}
+	return answer.Results[0].Done, nil
+}
+
 // Answer is like Write, but also deletes ask in the same transaction, which signals its completion to the operator.
 func (p *Page) Answer(ctx context.Context, ask Ask, changes ...Change) error {
 	return p.write(ctx, &ask, changes)
@@ -189,13 +205,20 @@ func (p *Page) Close() {
 	}
 }
 
-// ErrUnanswered means that no holder executed a request in time. The request was withdrawn, so it will not be executed.
-var ErrUnanswered = errors.New("timed out and was withdrawn")
+// The errors of Request that callers test for.
+var (
+	// ErrUnanswered means that no holder took a request in time. It was withdrawn, so it will not be executed.
+	ErrUnanswered = errors.New("timed out and was withdrawn")
+	// ErrUnconfirmed means that a holder may have taken a request, and has not answered it in time.
+	ErrUnconfirmed = errors.New("timed out, but the holder may have begun to carry it out")
+	// ErrOutdated means that a guard of a request failed, so the request was not sent.
+	ErrOutdated = errors.New("the resource's state has changed meanwhile")
+)
 
-// Request sends an operator request to the holder of a resource, and returns once the holder has executed it. It
-// returns the revision of the request, under which kinds store their results. If ctx ends first, Request withdraws the
-// request and returns ErrUnanswered, naming the resource's holder if there is one.
-func Request(ctx context.Context, store *lease.Store, k cluster.Key, request any) (rev int64, err error) {
+// Request sends an operator request to the holder of a resource if the guards hold, and returns once the holder has
+// executed it. It returns the revision of the request, under which kinds store their results. If ctx ends first,
+// Request deletes the request and returns ErrUnanswered or ErrUnconfirmed, naming the resource's holder if there is one.
+func Request(ctx context.Context, store *lease.Store, k cluster.Key, request any, guards ...cluster.Guard) (rev int64, err error) {
 	value, err := json.Marshal(request)
 	if err != nil {
 		return 0, fmt.Errorf("encode operator request: %w", err)
@@ -204,12 +227,14 @@ func Request(ctx context.Context, store *lease.Store, k cluster.Key, request any
 	cleanupCtx, cancel := withGracePeriod(ctx, 10*time.Second)
 	defer cancel()
 	path := cluster.AskPath(k, rand.Text())
-	answer, err := store.Commit(cleanupCtx, []cluster.Op{{Path: path, Value: value}})
+	answer, err := store.Commit(cleanupCtx, []cluster.Op{{If: guards, Path: path, Value: value}})
 	switch {
 	case errors.Is(err, cluster.ErrRefused):
 		return 0, fmt.Errorf("request to %s: %w", k, err)
 	case err != nil:
 		return 0, fmt.Errorf("request to %s: %w; it may still be executed", k, err)
+	case !answer.Results[0].Done:
+		return 0, fmt.Errorf("request to %s: %w", k, ErrOutdated)
 	case awaitDeletion(ctx, store, path):
 		return answer.Rev, nil
 	}
@@ -223,11 +248,11 @@ func withGracePeriod(ctx context.Context, by time.Duration) (context.Context, co
 	return longer, func() { stop(); cancel() }
 }
 
-// withdrawAsk deletes a pending request and returns ErrUnanswered. It returns nil if the holder has executed the
-// request in the meantime.
+// withdrawAsk deletes a pending request and returns ErrUnanswered, or ErrUnconfirmed if the holder has taken any
+// request since this one was sent. It returns nil if the holder has executed the request in the meantime.
 func withdrawAsk(ctx context.Context, store *lease.Store, k cluster.Key, ask cluster.Guard) error {
 	back, err := store.Commit(ctx, []cluster.Op{{
-		If: []cluster.Guard{ask}, Path: ask.Path, Delete: true, Read: []string{cluster.ClaimPath(k)},
+		If: []cluster.Guard{ask}, Path: ask.Path, Delete: true, Read: []string{cluster.ClaimPath(k), cluster.StatePath(k, takenName)},
 	}})
 	switch {
 	case err != nil:
@@ -235,7 +260,11 @@ func withdrawAsk(ctx context.Context, store *lease.Store, k cluster.Key, ask clu
 	case !back.Results[0].Done:
 		return nil
 	}
-	return fmt.Errorf("request to %s: %w; %s", k, ErrUnanswered, describeHolder(back.Results[0].Read[0]))
+	claim, taken, outcome := back.Results[0].Read[0], back.Results[0].Read[1], ErrUnanswered
+	if !taken.Deleted && taken.Rev > ask.Rev {
+		outcome = ErrUnconfirmed
+	}
+	return fmt.Errorf("request to %s: %w; %s", k, outcome, describeHolder(claim))
 }
 
 // awaitDeletion waits until the key at path is absent. It returns false if ctx ends or the watch fails first.

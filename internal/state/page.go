@@ -23,11 +23,11 @@ type Change struct {
 	Delete bool
 }
 
-// Record is one stored key, with the revision of its last change.
+// Record is one stored key, with the revisions of its last change and of its creation.
 type Record struct {
-	Name  string // below state/<kind>/<id>/
-	Value []byte
-	Rev   int64
+	Name         string // below state/<kind>/<id>/
+	Value        []byte
+	Rev, Created int64
 }
 
 // Errors that callers test for.
@@ -42,8 +42,8 @@ var (
 	ErrUnsettled = errors.New("an earlier write was abandoned and may still be applied")
 )
 
-// Page gives one run of a resource access to its stored state. Asked and Pending are safe for concurrent use. The
-// methods that read or write must not be called concurrently.
+// Page gives one run of a resource access to its stored state. Asked, Pending and Take are safe for concurrent use.
+// The other methods that read or write must not be called concurrently.
 type Page struct {
 	book  *Book
 	key   cluster.Key
@@ -101,8 +101,8 @@ func loadRecords(ctx context.Context, store Store, k cluster.Key) (found []Recor
 		for _, r := range b.Records {
 			if name := r.Path[len(below):]; name == fenceName {
 				fence = r.Rev
-			} else {
-				found = append(found, Record{Name: name, Value: r.Value, Rev: r.Rev})
+			} else if name != takenName {
+				found = append(found, Record{Name: name, Value: r.Value, Rev: r.Rev, Created: r.Created})
 			}
 		}
 		return nil
