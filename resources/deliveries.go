@@ -11,6 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/node/server"
 	"github.com/drm-cluster/drm/internal/state"
@@ -48,12 +49,13 @@ type actionResponse struct {
 // handlers implements the routes that list, test, replay and drop a webhook's deliveries.
 type handlers struct {
 	webhooks *webhook.Operator
+	control  *control.Client
 	slots    chan struct{} // semaphore for requests
 }
 
 // deliveryRoutes returns the routes about the deliveries of webhooks.
-func deliveryRoutes(webhooks *webhook.Operator) []server.Route {
-	o := &handlers{webhooks, make(chan struct{}, maxRequests)}
+func deliveryRoutes(webhooks *webhook.Operator, client *control.Client) []server.Route {
+	o := &handlers{webhooks, client, make(chan struct{}, maxRequests)}
 	return []server.Route{
 		{
 			Path: "/v1/resources/{kind}/{id}/deliveries", Answer: o.withWebhook(o.listDeliveries),
@@ -69,7 +71,7 @@ func deliveryRoutes(webhooks *webhook.Operator) []server.Route {
 		},
 		{
 			Path: "/v1/resources/{kind}/{id}/replay", Answer: o.withWebhook(o.actionHandler(webhook.Replay)), Posts: true,
-			Description: "send events to a webhook now, regardless of their delivery state",
+			Description: "send events to a webhook now, or again",
 		},
 		{
 			Path: "/v1/resources/{kind}/{id}/drop", Answer: o.withWebhook(o.actionHandler(webhook.Drop)), Posts: true,
@@ -110,9 +112,9 @@ func withHTTPStatus(err error, key cluster.Key) error {
 		return server.NewHTTPError(http.StatusNotFound, err.Error())
 	case errors.Is(err, webhook.ErrWrong):
 		return badRequest("%v", err)
-	case errors.Is(err, webhook.ErrRefused):
+	case errors.Is(err, webhook.ErrRefused), errors.Is(err, webhook.ErrNotRunning):
 		return server.NewHTTPError(http.StatusConflict, err.Error())
-	case errors.Is(err, state.ErrUnanswered):
+	case errors.Is(err, state.ErrUnanswered), errors.Is(err, state.ErrUnconfirmed):
 		return server.NewHTTPError(http.StatusGatewayTimeout, fmt.Sprintf("%v; see GET /v1/resources/%s for its state", err, key))
 	}
 	return err
@@ -170,7 +172,28 @@ func (h *handlers) sendTestEvent(r *http.Request, id string) (any, error) {
 	if err := d.Decode(&e); err != nil && !errors.Is(err, io.EOF) || d.More() {
 		return nil, badRequest(`the body is neither empty nor {"type": …, "data": …}: %v`, err)
 	}
+	if err := h.checkRunning(r.Context(), id); err != nil {
+		return nil, err
+	}
 	return h.webhooks.Test(r.Context(), id, e)
+}
+
+// checkRunning applies webhook.CheckRunning to the present report of the webhook id.
+func (h *handlers) checkRunning(ctx context.Context, id string) error {
+	key := cluster.Key{Kind: webhook.Kind, ID: id}
+	s, err := h.control.SnapshotFor(ctx, key)
+	if err != nil {
+		return err
+	}
+	info, known := s.Resource(key)
+	if !known {
+		return fmt.Errorf("inspect %s: %w", key, cluster.ErrNoResource)
+	}
+	reports, err := h.control.Reports(ctx, info)
+	if err != nil {
+		return err
+	}
+	return webhook.CheckRunning(&reports[0])
 }
 
 // actionHandler returns a handler that makes a webhook's holder replay or drop events. The handler returns once the
@@ -188,7 +211,13 @@ func (h *handlers) actionHandler(do webhook.Action) func(*http.Request, string) 
 		if err != nil || dry {
 			return actionResponse{Plan: plan}, err
 		}
+		if err := h.checkRunning(r.Context(), id); err != nil {
+			return nil, err
+		}
 		done, err := h.webhooks.Carry(r.Context(), plan)
+		if err != nil && done > 0 {
+			err = fmt.Errorf("done for %d of %d events; for the others: %w", done, len(plan.Events), err)
+		}
 		return actionResponse{plan, done}, err
 	}
 }
@@ -201,14 +230,16 @@ func readChoice(body io.Reader) (c webhook.Choice, dry bool, err error) {
 		After  string        `json:"after"`
 		Since  string        `json:"since"`
 		Until  string        `json:"until"`
+		AsOf   int64         `json:"as_of,string"`
+		Again  bool          `json:"again"`
 		Dry    bool          `json:"dry_run"`
 	}
 	d := json.NewDecoder(body)
 	d.DisallowUnknownFields()
 	if err := d.Decode(&request); err != nil || d.More() {
-		return c, false, badRequest(`the body is not {"events": […]}, {"all": …}, {"after": …} or {"since": …}, optionally with "dry_run": %v`, err)
+		return c, false, badRequest(`the body is not {"events": […]}, {"all": …}, {"after": …} or {"since": …}, optionally with "dry_run", "as_of" or "again": %v`, err)
 	}
-	c.Events, c.All = request.Events, request.All
+	c.Events, c.All, c.AsOf, c.Again = request.Events, request.All, request.AsOf, request.Again
 	for _, end := range []struct {
 		name, position, time string
 		at                   **events.Position

@@ -14,6 +14,7 @@ import (
 func TestErrorsOfOperatorsHaveTheirStatus(t *testing.T) {
 	for err, want := range map[error]int{
 		webhook.ErrNoEvent: 404, webhook.ErrWrong: 400, webhook.ErrRefused: 409, state.ErrUnanswered: 504,
+		webhook.ErrNotRunning: 409, state.ErrUnconfirmed: 504,
 	} {
 		got := withHTTPStatus(fmt.Errorf("do it: %w", err), cluster.Key{Kind: webhook.Kind, ID: "shop"})
 		if status, ok := server.StatusOf(got); !ok || status != want {

@@ -133,7 +133,7 @@ func (o Options) newTopicExtension(env node.Env) node.Extension {
 	webhooks, trimmer := webhook.NewOperator(env.Etcd), newTrimCreator(env.Etcd, env.Log)
 	return node.Extension{
 		RetryEvents: map[string]func(context.Context, string) (int, error){webhook.Kind: webhooks.Retry},
-		Routes:      deliveryRoutes(webhooks),
+		Routes:      deliveryRoutes(webhooks, env.Control),
 		Services:    []func(context.Context) error{func(ctx context.Context) error { trimmer.run(ctx); return nil }},
 		EnsureTrim:  trimmer.request,
 		TopicFull:   trim.NewGate(env.Topics, env.Etcd, o.MaxBacklog, env.Log).Full,

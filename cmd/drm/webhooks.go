@@ -221,7 +221,8 @@ type actionCommand struct {
 	action               webhook.Action
 	doubt, dead, waiting bool
 	since, until         timeFlag
-	dryRun               bool
+	dryRun, again        bool
+	asOf                 int64
 	timeout              time.Duration
 }
 
@@ -232,7 +233,8 @@ func newReplay(p process) *cobra.Command {
 		Short: "Resend events to a webhook",
 		Long: "Make a webhook send events now, and reset their attempt counts. Select the events in one of three\n" +
 			"ways:\n" +
-			"  - by name (id, TOPIC/ID or ref), whether they are waiting, in doubt, dead or already delivered;\n" +
+			"  - by name (id, TOPIC/ID or ref). An id or TOPIC/ID is sent even if it was delivered or dropped.\n" +
+			"    A ref is then refused, unless you add --again;\n" +
 			"  - by state, with --all-doubt, --all-dead or --all-waiting;\n" +
 			"  - by range, with --since and optionally --until. Each takes a duration (1h), a time\n" +
 			"    (2026-11-24T08:00:00Z) or a position (1041). Events in the range that are being sent,\n" +
@@ -247,6 +249,7 @@ func newReplay(p process) *cobra.Command {
 		RunE:    d.run,
 	}
 	d.defineActionFlags(cmd)
+	cmd.Flags().BoolVar(&d.again, "again", false, "send named events even if they were delivered or dropped")
 	d.since.takesPosition, d.until.takesPosition = true, true
 	d.since.define(cmd.Flags(), "since", "select events published since")
 	d.until.define(cmd.Flags(), "until", "select only events published up to")
@@ -280,6 +283,7 @@ func (a *actionCommand) defineActionFlags(cmd *cobra.Command) {
 	f.BoolVar(&a.dead, "all-dead", false, "select all dead letters")
 	f.BoolVar(&a.waiting, "all-waiting", false, "select all events that are waiting for a retry")
 	f.BoolVar(&a.dryRun, "dry-run", false, "list the selected events without changing anything")
+	f.Int64Var(&a.asOf, "as-of", 0, "select only events that are unchanged since the dry run that printed this `revision`")
 	f.DurationVar(&a.timeout, "timeout", 10*time.Second, "how long to wait for the holder; the request is then withdrawn")
 }
 
@@ -307,7 +311,7 @@ func (a *actionCommand) run(_ *cobra.Command, args []string) error {
 
 // parseSelection returns the events that the arguments and flags select. Exactly one way of selecting must be used.
 func (a *actionCommand) parseSelection(names []string) (c webhook.Choice, err error) {
-	c.Events = names
+	c.Events, c.AsOf, c.Again = names, a.asOf, a.again
 	selectors := min(len(names), 1) + min(len(a.since.text)+len(a.until.text), 1)
 	for state, all := range map[webhook.State]bool{webhook.InDoubt: a.doubt, webhook.Dead: a.dead, webhook.Waiting: a.waiting} {
 		if all {
@@ -342,7 +346,7 @@ func (a *actionCommand) execute(ctx context.Context, key cluster.Key, choice web
 	case a.dryRun:
 		return errors.Join(a.printPreview(plan), a.printWarnings(key, plan))
 	}
-	if err := checkHeld(&h); err != nil {
+	if err := webhook.CheckRunning(&h); err != nil {
 		return err
 	}
 	n, err := a.carryPlan(ctx, plan)
@@ -355,15 +359,7 @@ func (a *actionCommand) execute(ctx context.Context, key cluster.Key, choice web
 	if err == nil && len(choice.Events) > 0 && plan.Withheld > 0 {
 		err = fmt.Errorf("replay events: %s has withheld %d of the named events", key, plan.Withheld)
 	}
-	return errors.Join(a.printResult(actionResult{plan, n}), a.printWarnings(key, plan), err)
-}
-
-// checkHeld returns an error if no node holds the webhook, and none is about to.
-func checkHeld(r *control.Resource) error {
-	if r.Pending != nil && r.Pending.Reason != cluster.UnheldWaiting {
-		return fmt.Errorf("nothing was requested: no node holds %s: %s", r.Key, r.Reason())
-	}
-	return nil
+	return errors.Join(a.printResult(actionResult{plan, n}, err == nil), a.printWarnings(key, plan), err)
 }
 
 // carryPlan submits p to the webhook's holder, waits up to --timeout, and returns the number of events affected.
@@ -438,12 +434,33 @@ func (a *actionCommand) printPreview(p *webhook.Plan) error {
 	if _, err := fmt.Fprintf(a.stdout, "would %s %s\n", verb, terminal.Count(len(p.Events), "event")); err != nil || len(p.Events) == 0 {
 		return err
 	}
-	_, err := a.stdout.Write(a.formatTable(eventRows(p.Events)))
+	if _, err := a.stdout.Write(a.formatTable(eventRows(p.Events))); err != nil || countSettled(p) > 0 {
+		return err
+	}
+	return a.printAsOf(p.AsOf)
+}
+
+// printAsOf prints how to carry out a dry run at the revision rev, and nothing more.
+func (a *actionCommand) printAsOf(rev int64) error {
+	_, err := fmt.Fprintf(a.stdout, "to %s only these events, replace --dry-run with --as-of %d\n", a.action, rev)
 	return err
 }
 
-// printResult prints how many events were replayed or dropped.
-func (a *actionCommand) printResult(result actionResult) error {
+// countSettled returns how many events of p had been delivered or dropped when it was made.
+func countSettled(p *webhook.Plan) (n int) {
+	for _, e := range p.Events {
+		if e.State == "" {
+			n++
+		}
+	}
+	return n
+}
+
+// reasonLeftAlone says why a replay or a drop by state has not affected all the events that it selected.
+const reasonLeftAlone = "delivered, dropped or replayed meanwhile, being sent, behind an earlier event, withheld or gone"
+
+// printResult prints how many events were replayed or dropped. isComplete means that the holder has answered for all.
+func (a *actionCommand) printResult(result actionResult, isComplete bool) error {
 	if a.output == "json" {
 		return a.print(result, nil)
 	}
@@ -457,6 +474,11 @@ func (a *actionCommand) printResult(result actionResult) error {
 		msg = fmt.Sprintf("resending the events after %s: %s, subject to the webhook's filters", result.After, terminal.Count(result.Again, "event"))
 	case a.action == webhook.Drop:
 		msg = terminal.Count(result.Done, "event") + " dropped"
+	case countSettled(result.Plan) > 0 && result.Done == len(result.Events):
+		msg += fmt.Sprintf("; %d had been delivered or dropped before", countSettled(result.Plan))
+	}
+	if left := len(result.Events) - result.Done; left > 0 && isComplete {
+		msg += fmt.Sprintf("; %s left alone: %s", terminal.Count(left, "event"), reasonLeftAlone)
 	}
 	_, err := fmt.Fprintln(a.stdout, msg)
 	return err
@@ -504,8 +526,8 @@ func (o *operator) sendTestEvent(ctx context.Context, key cluster.Key, event web
 	if err != nil {
 		return err
 	}
-	if h.Pending != nil && h.Pending.Reason != cluster.UnheldWaiting {
-		return fmt.Errorf("nothing was sent: no node holds %s: %s", key, h.Reason())
+	if err := webhook.CheckRunning(&h); err != nil {
+		return err
 	}
 	timeoutCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

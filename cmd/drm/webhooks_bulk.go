@@ -21,7 +21,9 @@ import (
 const maxAsksPerHolder = 128
 
 // bulkHelp is the part of the help that drm replay and drm drop share.
-const bulkHelp = "\n\nTo select events by state in many webhooks, name several, or give only the kind, webhook, for all.\n" +
+const bulkHelp = "\n\n--dry-run lists the events and prints a revision. With that in --as-of, the command affects only those\n" +
+	"events, and leaves any alone that another operator has replayed or dropped meanwhile." +
+	"\n\nTo select events by state in many webhooks, name several, or give only the kind, webhook, for all.\n" +
 	"--state and --label narrow them as in drm get. A webhook that is paused or whose holder doesn't\n" +
 	"respond is listed with the reason, and doesn't stop the others; the exit code is then 1."
 
@@ -29,6 +31,7 @@ const bulkHelp = "\n\nTo select events by state in many webhooks, name several, 
 type bulkResult struct {
 	cluster.Key
 	Selected  int    `json:"selected"` // the events that were in the chosen state
+	AsOf      int64  `json:"as_of,string"`
 	Done      int    `json:"done"`
 	Withheld  int    `json:"withheld,omitempty"`
 	Unchecked int    `json:"unchecked,omitempty"`
@@ -62,7 +65,7 @@ func (a *actionCommand) runBulk(args []string) error {
 		if err != nil {
 			return err
 		}
-		plans, err := a.webhooks().PlanAll(ctx, a.action, choice.All)
+		plans, err := a.webhooks().PlanAll(ctx, a.action, choice)
 		if err != nil {
 			return err
 		}
@@ -100,8 +103,8 @@ func (a *actionCommand) carryPlans(ctx context.Context, reports []control.Resour
 	var requests sync.WaitGroup
 	for i, r := range reports {
 		plan, result := plans[r.ID], &results[i]
-		*result = bulkResult{Key: r.Key, Selected: len(plan.Events), Disabled: r.RecordedState == "disabled"}
-		if err := checkHeld(&r); err != nil {
+		*result = bulkResult{Key: r.Key, Selected: len(plan.Events), AsOf: plan.AsOf, Disabled: r.RecordedState == "disabled"}
+		if err := webhook.CheckRunning(&r); err != nil {
 			result.Error = err.Error()
 		}
 		if a.dryRun || result.Error != "" {
@@ -147,6 +150,9 @@ func (a *actionCommand) printBulkResults(results []bulkResult) error {
 			outcome = "nothing was requested"
 		}
 		_, err = fmt.Fprintf(a.stdout, "%s selected in %s; %s\n", terminal.Count(total.Selected, "event"), terminal.Count(len(results), "webhook"), outcome)
+		if err == nil && a.dryRun && len(results) > 0 {
+			err = a.printAsOf(results[0].AsOf)
+		}
 	}
 	err = errors.Join(err, a.warnIfWithheld(webhook.Kind+"/ID", total.Withheld, total.Unchecked))
 	if err == nil && failed > 0 && !a.dryRun {
@@ -163,7 +169,7 @@ func (a *actionCommand) explainBulkResult(r bulkResult) string {
 	case r.Disabled && a.action == webhook.Replay:
 		return "nothing will be sent while it is disabled; enable it with: drm retry " + r.String()
 	case !a.dryRun && r.Done+r.Withheld < r.Selected:
-		return "the others are being sent, behind an earlier event, or gone from the log"
+		return "the others are " + reasonLeftAlone
 	}
 	return ""
 }

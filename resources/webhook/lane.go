@@ -36,6 +36,7 @@ type delivery struct {
 	attempt        int             // the number of attempts started
 	firstAttemptAt time.Time       // also serves as the time of an event that has none
 	dir            string          // the ledger directory of its entry, or "" if it has none
+	since          time.Time       // of that entry
 	dueAt          time.Time       // the time of the next attempt or probe
 	probes         int             // the number of inconclusive probes
 	failedAt       time.Time       // when the last attempt or probe failed
@@ -349,7 +350,7 @@ func (l *lane) putEntry(d *delivery, dir string, e entry) {
 	l.deleteEntry(d)
 	d.event = nil // frees memory; the event is read again if needed
 	e.Attempt, e.Key, e.First, e.Epoch = d.attempt, d.key, d.firstAttemptAt, d.orphanEpoch
-	e.Match = d.match
+	e.Match, d.since = d.match, e.Since
 	l.changes[d.ref] = append(l.changes[d.ref], state.Change{Name: dir + d.ref, Value: mustMarshal(e)})
 	if dir == deadDir {
 		l.deadLetters = append(l.deadLetters, deadLetter{d.ref, e.Since, d.match})

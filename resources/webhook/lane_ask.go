@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"cmp"
 	"container/heap"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/state"
@@ -17,6 +19,11 @@ import (
 // Ask is an operator's request to the holder of a webhook. It is stored as JSON below asks/webhook/<id>/.
 type Ask struct {
 	Do Action `json:"do"`
+	// Seen lists the events to replay or drop, as the operator has seen them. Those that have changed since are left
+	// alone, so of two operators only the first decides. An Operator always sends Seen instead of Event and All.
+	Seen []sighting `json:"seen,omitzero"`
+	// Named means that the operator chose the events of Seen by name. To leave one of them alone is then an error.
+	Named bool `json:"named,omitempty"`
 	// Event is the ref of a single event to replay or drop. It must be in doubt, dead or waiting; for a replay it may
 	// also have been delivered.
 	Event string `json:"event,omitempty"`
@@ -29,12 +36,44 @@ type Ask struct {
 	Until *events.Position `json:"until,omitempty"`
 }
 
+// sighting is the state of an event at some moment.
+type sighting struct {
+	Event string `json:"event"`           // the event's ref
+	State State  `json:"state,omitempty"` // empty if the event is settled, and no dead letter
+	// Since is that of the event's entry. It tells a dead letter or an event in doubt from one that has been replayed
+	// and has failed again. It is zero if it is unknown, and for a waiting event, whose entry each retry rewrites.
+	Since time.Time `json:"since,omitzero"`
+
+	stored cluster.Guard // the entry that the Operator has read, if there is one
+}
+
+// equals reports whether s and other show an event in the same state.
+func (s sighting) equals(other sighting) bool {
+	return s.State == other.State && (s.Since.IsZero() || other.Since.IsZero() || s.Since.Equal(other.Since))
+}
+
+// sightEvent returns the present state of the event ref, and the match of its entry.
+func (l *lane) sightEvent(ref string) (sighting, match) {
+	switch d := l.unsettled[ref]; {
+	case d != nil && d.dir == doubtDir:
+		return sighting{Event: ref, State: InDoubt, Since: d.since}, d.match
+	case d != nil:
+		return sighting{Event: ref, State: Waiting}, d.match
+	case l.active[ref] != nil:
+		return sighting{Event: ref, State: Sending}, ""
+	case l.isDead(ref):
+		b := l.deadLetters[slices.IndexFunc(l.deadLetters, func(b deadLetter) bool { return b.ref == ref })]
+		return sighting{Event: ref, State: Dead, Since: b.since}, b.match
+	}
+	return sighting{Event: ref}, ""
+}
+
 // Action is the operation that an Ask requests.
 type Action string
 
 // The actions of an Ask.
 const (
-	Replay Action = "replay" // send the event now, whatever its state, if the spec selects it
+	Replay Action = "replay" // send the event now, if the spec selects it
 	Drop   Action = "drop"   // discard the event
 )
 
@@ -62,7 +101,8 @@ func (l *lane) handleAsk(ask state.Ask, found lookup, now time.Time) error {
 	}
 	if err != nil {
 		done.Error = err.Error()
-	} else if a.Do == Replay {
+	}
+	if a.Do == Replay && (err == nil || done.Events > 0) {
 		l.pacer.openUntil = time.Time{} // an open breaker tries one event now
 	}
 	if len(l.askResults) == maxAskResults {
@@ -77,66 +117,90 @@ func (l *lane) handleAsk(ask state.Ask, found lookup, now time.Time) error {
 func (l *lane) applyAsk(a Ask, withheld map[string]error, now time.Time) (n int, err error) {
 	switch {
 	case a.Do != Replay && a.Do != Drop:
-	case a.Do == Replay && a.All == "" && a.Event != "" && l.isGone(a.Event):
-		return 0, fmt.Errorf("replay event %s: %w", a.Event, errGone)
-	case a.All == Dead:
-		for _, b := range slices.Clone(l.deadLetters) {
-			if a.Do == Drop || !l.isGone(b.ref) && withheld[b.ref] == nil {
-				l.applyToSettled(candidate{b.ref, b.match}, a.Do, now)
-				n++
-			}
-		}
-		return n, nil
-	case a.All == Waiting || a.All == InDoubt:
-		return l.applyToAll(a.All, a.Do, now), nil
-	case withheld[a.Event] != nil:
-		return 0, nil
+	case a.Named:
+		return l.applyToNamed(a.Seen, a.Do, withheld, now)
+	case a.Seen != nil || a.All.dir() != "":
+		return l.applyToAll(l.listCandidates(a), a.Do, withheld, now), nil
 	case a.Event != "":
-		return 1, l.applyToEvent(a.Event, a.Do, now)
+		current, _ := l.sightEvent(a.Event)
+		return l.applyToNamed([]sighting{current}, a.Do, withheld, now)
 	case a.Do == Replay && a.After != nil:
 		return 0, l.rewind(*a.After, a.Until)
 	}
 	return 0, errors.New(`parse operator request: want {"do": "replay" or "drop"} with "event": <ref>, or with "all": "waiting", "in_doubt" or "dead"; or {"do": "replay", "after": {"rev": …}}`)
 }
 
-// applyToEvent replays or drops the event ref. It fails if the event is being sent or is behind another with the same
-// ordering key.
-func (l *lane) applyToEvent(ref string, do Action, now time.Time) error {
+// applyToNamed replays or drops the events that it can, and returns their number and the error of the first other one.
+func (l *lane) applyToNamed(all []sighting, do Action, withheld map[string]error, now time.Time) (n int, first error) {
+	for _, seen := range all {
+		if withheld[seen.Event] != nil {
+			continue
+		}
+		if err := l.applyToEvent(seen, do, now); err != nil {
+			first = cmp.Or(first, fmt.Errorf("%s event %s: %w", do, eventName(seen.Event), err))
+		} else {
+			n++
+		}
+	}
+	return n, first
+}
+
+// applyToEvent replays or drops one event. It fails if the event has changed since it was seen, is being sent, or is
+// behind another with the same ordering key.
+func (l *lane) applyToEvent(seen sighting, do Action, now time.Time) error {
+	ref := seen.Event
 	if _, _, _, err := eventlog.ParseRef(ref); err != nil {
 		return err
 	}
+	current, _ := l.sightEvent(ref)
+	if current.State == "" && seen.State != "" {
+		current.State = cmp.Or(l.notes.byRef[ref].State, Delivered)
+	}
 	switch d := l.unsettled[ref]; {
+	case do == Replay && l.isGone(ref):
+		return errGone
 	case l.active[ref] != nil:
-		return fmt.Errorf("%s event %s: the event is being sent; try again when the attempt has ended", do, ref)
+		return errors.New("the event is being sent; see its state when the attempt has ended")
+	case !current.equals(seen):
+		return errors.New(describeChange(current.State))
 	case d != nil && !l.isFirstOfKey(d):
-		return fmt.Errorf("%s event %s: an earlier event with the same ordering key is not settled", do, ref)
+		return errors.New("an earlier event with the same ordering key is not settled")
 	case d != nil:
 		l.applyToUnsettled(d, do, now)
 	case l.isDead(ref) || do == Replay:
 		l.applyToSettled(l.findCandidate(ref), do, now)
 	default:
-		return fmt.Errorf("drop event %s: the event is neither in doubt, waiting nor dead", ref)
+		return errors.New("the event is neither in doubt, waiting nor dead")
 	}
 	return nil
 }
 
-// applyToAll replays or drops all events in state s, which is Waiting or InDoubt, in log order, and returns their
-// number. It skips events that are being sent or probed, and those behind them with the same ordering key, which
-// proceed by themselves. A replay doesn't count an event that is gone: it stays in doubt, or becomes a dead letter.
-func (l *lane) applyToAll(s State, do Action, now time.Time) (n int) {
-	var all []*delivery
-	for _, d := range l.unsettled {
-		if d.dir == s.dir() {
-			all = append(all, d)
-		}
+// describeChange tells an operator that an event has entered the state s since the operator saw it.
+func describeChange(s State) string {
+	switch s {
+	case Delivered, Dropped, Skipped:
+		return "it was " + string(s)
+	case Waiting, InDoubt, Dead:
+		return "it has been replayed or retried meanwhile, and is now " + strings.ReplaceAll(string(s), "_", " ")
 	}
-	slices.SortFunc(all, func(a, b *delivery) int { return strings.Compare(a.ref, b.ref) })
-	for _, d := range all {
-		gone := do == Replay && l.isGone(d.ref)
-		if l.active[d.ref] != nil || !l.isFirstOfKey(d) || gone && s == InDoubt {
+	return "it is no longer waiting, in doubt or dead, and may have been delivered"
+}
+
+// applyToAll replays or drops events that are waiting, in doubt or dead, in log order, and returns their number. It
+// skips events that are being sent or probed, and those behind them with the same ordering key, which proceed by
+// themselves. A replay doesn't count an event that is gone: a waiting one becomes a dead letter, and the others stay.
+func (l *lane) applyToAll(all []candidate, do Action, withheld map[string]error, now time.Time) (n int) {
+	slices.SortFunc(all, func(a, b candidate) int { return strings.Compare(a.ref, b.ref) })
+	for _, c := range all {
+		gone := do == Replay && l.isGone(c.ref)
+		switch d := l.unsettled[c.ref]; {
+		case d == nil && l.isDead(c.ref) && !gone && withheld[c.ref] == nil:
+			l.applyToSettled(c, do, now)
+		case d != nil && l.active[d.ref] == nil && l.isFirstOfKey(d) && (!gone || d.dir == waitingDir):
+			l.applyToUnsettled(d, do, now)
+		default:
 			continue
 		}
-		l.applyToUnsettled(d, do, now)
 		if !gone {
 			n++
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -53,7 +54,7 @@ func TestBlockedKeysAreReported(t *testing.T) {
 	r.publish(0, 3)
 	h := r.hold("w", rec.URL, fields)
 	reason := expect("blocked t/e00000").Reason
-	if !strings.Contains(reason, `ordering key "0"`) || !strings.Contains(reason, "drm replay webhook/w t/e00000") {
+	if !strings.Contains(reason, `ordering key "0"`) || !regexp.MustCompile(`drm replay webhook/w \w{16}~t~e00000 `).MatchString(reason) {
 		t.Errorf("want the key and the command in the notice, got %q", reason)
 	}
 	r.awaitSettled("w", 2)

@@ -113,7 +113,7 @@ func (l *lane) restore(found ledger, now time.Time) {
 			if specChanged && !d.dueAt.IsZero() {
 				d.dueAt = now
 			}
-			all[ref], d.match = d, e.Match
+			all[ref], d.match, d.since = d, e.Match, e.Since
 			l.trackUnsettled(d, dir, e.Status)
 			if dir == waitingDir && e.Attempt > 0 && e.Since.After(lastFailed.Since) {
 				lastFailed = e

@@ -73,7 +73,7 @@ func TestApplyReport(t *testing.T) {
 			b.commit()
 		}
 		if test.decided {
-			_ = b.lane.applyToEvent(ref, Replay, b.now)
+			_, _ = b.lane.applyAsk(Ask{Do: Replay, Event: ref}, nil, b.now)
 		}
 		for rev := range int64(2) {
 			if err := b.lane.handleAsk(state.Ask{Value: mustMarshal(r), Rev: rev}, lookup{}, b.now); err != nil {

@@ -220,9 +220,16 @@ func (l *lane) withholdAll(causes map[string]error, now time.Time) {
 	}
 }
 
-// listCandidates returns the events that a selects by state or by name.
+// listCandidates returns the events that a selects by state or by name, except those that have changed since the
+// operator saw them.
 func (l *lane) listCandidates(a Ask) (all []candidate) {
 	switch {
+	case a.Seen != nil:
+		for _, seen := range a.Seen {
+			if current, m := l.sightEvent(seen.Event); current.equals(seen) {
+				all = append(all, newCandidate(seen.Event, m, a.Named))
+			}
+		}
 	case a.All == Dead:
 		for _, b := range l.deadLetters {
 			all = append(all, candidate{b.ref, b.match})
@@ -240,15 +247,8 @@ func (l *lane) listCandidates(a Ask) (all []candidate) {
 	return all
 }
 
-// findCandidate returns the event ref for a replay by name, which overrules matchInherited.
+// findCandidate returns the event ref for a replay by name.
 func (l *lane) findCandidate(ref string) candidate {
-	if d := l.unsettled[ref]; d != nil {
-		return candidate{ref, d.match}
-	}
-	for _, b := range l.deadLetters {
-		if b.ref == ref && b.match != matchInherited {
-			return candidate{ref, b.match}
-		}
-	}
-	return candidate{ref: ref}
+	_, m := l.sightEvent(ref)
+	return newCandidate(ref, m, true)
 }

@@ -168,6 +168,8 @@ type entry struct {
 	Match   match     `json:"match,omitempty"`
 	// of the run that left the last attempt without an outcome; see outcomeReport
 	Epoch int64 `json:"epoch,string,omitempty"`
+
+	rev, created int64 // of its key, which is created when the event enters the state
 }
 
 // dueAt returns the time of the entry's next attempt or probe. It is at most the entry's full delay after now, because
@@ -198,6 +200,7 @@ type ledger struct {
 	trimmed  trimmedRecord
 	losses   lossRecord
 	notified doubtRecord
+	rev      int64 // of its last change
 }
 
 // parseLedger decodes a webhook's state. Any malformed record is an error, because a guess could send events twice or
@@ -207,6 +210,7 @@ func parseLedger(records []state.Record) (ledger, error) {
 		entries: map[string]map[string]entry{waitingDir: {}, doubtDir: {}, deadDir: {}}, attempts: map[string]Attempt{}, notes: map[string]note{},
 	}
 	for _, r := range records {
+		l.rev = max(l.rev, r.Rev)
 		dir, ref := "", r.Name
 		if i := strings.IndexByte(r.Name, '/'); i >= 0 {
 			dir, ref = r.Name[:i+1], r.Name[i+1:]
@@ -233,7 +237,7 @@ func parseLedger(records []state.Record) (ledger, error) {
 			err = json.Unmarshal(r.Value, &a)
 			l.attempts[ref] = a
 		case l.entries[dir] != nil:
-			var e entry
+			e := entry{rev: r.Rev, created: r.Created}
 			err = json.Unmarshal(r.Value, &e)
 			l.entries[dir][ref] = e
 		}
@@ -245,6 +249,16 @@ func parseLedger(records []state.Record) (ledger, error) {
 		l.history = nil
 	}
 	return l, nil
+}
+
+// findEntry returns the entry of the event ref and its state, which is empty if there is none.
+func (l ledger) findEntry(ref string) (State, entry) {
+	for _, s := range States() {
+		if e, ok := l.entries[s.dir()][ref]; ok {
+			return s, e
+		}
+	}
+	return "", entry{}
 }
 
 // orphanedIntents returns the intents in the cursor for which no outcome is stored.

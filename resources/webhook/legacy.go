@@ -1,5 +1,15 @@
 package webhook
 
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/state"
+)
+
 // startHistoryAtCursor begins the history of a ledger that has none. Releases up to 0.2 kept no selections and notes,
 // so the fate of the events before their cursor is unknown.
 func (l *lane) startHistoryAtCursor(found ledger) {
@@ -28,4 +38,35 @@ func (l ledger) inferMatches(s *spec) {
 			}
 		}
 	}
+}
+
+// isListUnknown reports whether err is the answer of a holder of 0.7 to a request with Ask.Seen, which changes nothing.
+func isListUnknown(err error) bool {
+	return errors.Is(err, ErrRefused) && strings.Contains(err.Error(), "parse operator request: want")
+}
+
+// submitWithoutLists submits the requests of p, from the index first on, to a holder of 0.7. That holder doesn't check
+// whether an event has changed, so etcd does when the request for a named event is written. A selection by state is
+// refused unless it has every event in that state.
+func (o *Operator) submitWithoutLists(ctx context.Context, p *Plan, first int, sum *askResult) error {
+	if p.all != "" && first == 0 {
+		return o.submit(ctx, p.id, Ask{Do: p.Do, All: p.all}, sum)
+	}
+	for _, a := range p.asks[first:] {
+		if !a.Named {
+			return fmt.Errorf("%w: other events have entered that state meanwhile, and the holder runs 0.7, which can't leave them out; select the events again", ErrRefused)
+		}
+		for _, seen := range a.Seen {
+			var guards []cluster.Guard
+			if seen.stored.Path != "" {
+				guards = append(guards, seen.stored)
+			}
+			if err := o.submit(ctx, p.id, Ask{Do: p.Do, Event: seen.Event}, sum, guards...); errors.Is(err, state.ErrOutdated) {
+				return fmt.Errorf("%w: %s event %s: it has been replayed, retried or dropped meanwhile", ErrRefused, p.Do, eventName(seen.Event))
+			} else if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }

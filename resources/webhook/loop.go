@@ -26,12 +26,13 @@ type loop struct {
 	admission *admission
 	status    *statusReporter
 
-	inFlight   int                // attempts and probes whose results are not handled yet
-	results    chan attemptResult // of attempts and probes
-	tests      testEvents
-	replays    chan checkedReplay
-	asked      <-chan struct{} // receives when there is a new operator request
-	lastAskRev int64           // the revision of the last operator request that was handled
+	inFlight    int                // attempts and probes whose results are not handled yet
+	results     chan attemptResult // of attempts and probes
+	tests       testEvents
+	prepared    chan preparedAsk
+	asked       <-chan struct{} // receives when there is a new operator request
+	lastAskRev  int64           // the revision of the last operator request that was handled, or is being prepared
+	isPreparing bool            // later requests wait until that one arrives on prepared
 }
 
 // newLoop returns a loop with an empty lane. The run uses the connection slots conns.
@@ -39,9 +40,9 @@ func newLoop(sc *scope, conns *httpclient.Places) *loop {
 	sc.copied, sc.abandoned = make(chan string), make(chan struct{})
 	lp := &loop{
 		scope: sc, admission: newAdmission(sc, conns), status: &statusReporter{scope: sc},
-		replays: make(chan checkedReplay),
-		results: make(chan attemptResult, sc.spec.Concurrency),
-		tests:   testEvents{results: make(chan finishedTest)},
+		prepared: make(chan preparedAsk),
+		results:  make(chan attemptResult, sc.spec.Concurrency),
+		tests:    testEvents{results: make(chan finishedTest)},
 	}
 	lp.lane = newLane(sc.spec, &lp.admission.pacer, sc.claim.SpecRev, sc.claim.Epoch, lp.status.recordFate)
 	if topics, ok := sc.source.(*topicSource); ok {
@@ -171,8 +172,8 @@ func (lp *loop) awaitInput(timeout <-chan time.Time, stopping bool) error {
 		lp.admission.stopYielding()
 	case t := <-lp.tests.results:
 		lp.finishTest(t)
-	case r := <-lp.replays:
-		lp.finishLookup(r)
+	case r := <-lp.prepared:
+		lp.finishPreparation(r)
 	case <-lp.asked:
 		lp.reader.adoptSkips()
 		lp.handleAsks()
@@ -350,7 +351,10 @@ func (lp *loop) reviewDoubts(now time.Time) time.Time {
 	r := &lp.status.doubts
 	if !r.hasStarted {
 		unknown := slices.DeleteFunc(lp.lane.listCandidates(Ask{All: InDoubt}), lp.spec.hasSelected)
-		r.hasStarted, r.isLookingUp = true, lp.lookUpInBackground(nil, unknown)
+		r.hasStarted, r.isLookingUp = true, len(unknown) > 0
+		if r.isLookingUp {
+			lp.prepareInBackground(nil, unknown)
+		}
 	}
 	if r.isLookingUp {
 		return time.Time{}

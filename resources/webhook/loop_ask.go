@@ -23,43 +23,81 @@ const (
 	lookupWorkers = 8
 )
 
-// checkedReplay is an operator request, with the lookup of its events.
-type checkedReplay struct {
-	ask *state.Ask // nil for the lookup of loop.reviewDoubts
+// preparedAsk is an operator request that the run has tried to take, with the lookup of its events.
+type preparedAsk struct {
+	ask     *state.Ask // nil for the lookup of loop.reviewDoubts
+	isTaken bool       // otherwise the operator has withdrawn it
 	lookup
 }
 
-// startLookup starts to look up the events of a replay. It returns false if ask needs no lookup.
-func (lp *loop) startLookup(ask state.Ask) bool {
-	var a Ask
-	if json.Unmarshal(ask.Value, &a) != nil || a.Do != Replay {
-		return false
+// handleAsks carries out new operator requests, one at a time and in their order.
+func (lp *loop) handleAsks() {
+	now := time.Now()
+	for _, a := range lp.runState.Pending() {
+		if a.Rev <= lp.lastAskRev || lp.isPreparing {
+			continue
+		}
+		lp.lastAskRev = a.Rev
+		var ask Ask
+		err := json.Unmarshal(a.Value, &ask)
+		if r := (lossReport{}); a.Name == TrimmedName && json.Unmarshal(a.Value, &r) == nil && r.Trimmed != nil {
+			lp.lane.losses.adoptTrimmed(parseTrimmed(r.Trimmed, a.Rev))
+			lp.status.lossCheckAt = earlier(lp.status.lossCheckAt, now.Add(deletionDelay))
+			lp.writer.addAnswer(a)
+		} else if err != nil || ask.Do == actionReport { // no operator waits for it
+			lp.answerAsk(a, lookup{}, now)
+		} else {
+			lp.isPreparing = true
+			lp.prepareInBackground(&a, lp.listLookups(ask))
+		}
 	}
-	all := lp.lane.listCandidates(a)
-	if lp.spec.Source.jetstream == nil || a.All == Waiting { // otherwise only a read shows whether an event is gone
-		all = slices.DeleteFunc(all, lp.spec.hasSelected)
-	}
-	return lp.lookUpInBackground(&ask, all)
 }
 
-// lookUpInBackground looks up candidates on another goroutine, and sends the result to lp.replays. It returns false if
-// there are none.
-func (lp *loop) lookUpInBackground(ask *state.Ask, all []candidate) bool {
-	if len(all) == 0 {
-		return false
+// listLookups returns the events that must be looked up before a is carried out.
+func (lp *loop) listLookups(a Ask) []candidate {
+	if a.Do != Replay {
+		return nil
 	}
+	return slices.DeleteFunc(lp.lane.listCandidates(a), func(c candidate) bool {
+		d := lp.lane.unsettled[c.ref]
+		isRetry := d != nil && d.dir == waitingDir && a.Event == "" && !a.Named
+		return (lp.spec.Source.jetstream == nil || isRetry) && lp.spec.hasSelected(c) // otherwise only a read shows whether it is gone
+	})
+}
+
+// prepareInBackground takes ask unless it is nil, and looks up candidates. It does so on another goroutine, which sends
+// the result to lp.prepared.
+func (lp *loop) prepareInBackground(ask *state.Ask, all []candidate) {
 	lp.group.Go(func() {
+		r := preparedAsk{ask: ask, lookup: lp.spec.lookUp(lp.ctx, lp.source.Get, all)}
+		r.isTaken = ask != nil && lp.takeAsk(*ask) // last, so that the operator can withdraw it during the lookup
 		select {
-		case lp.replays <- checkedReplay{ask, lp.spec.lookUp(lp.ctx, lp.source.Get, all)}:
+		case lp.prepared <- r:
 		case <-lp.ctx.Done(): // the request stays for the next holder
 		case <-lp.abandoned:
 		}
 	})
-	return true
 }
 
-// finishLookup records the events that are gone or withheld, and carries out the replay of the others.
-func (lp *loop) finishLookup(r checkedReplay) {
+// takeAsk repeats state.Page.Take until etcd answers. It returns false if the run ends first.
+func (lp *loop) takeAsk(ask state.Ask) bool {
+	for lp.ctx.Err() == nil {
+		if isTaken, err := lp.runState.Take(lp.ctx, ask); err == nil {
+			return isTaken
+		}
+		select {
+		case <-time.After(writeRetryDelay):
+		case <-lp.ctx.Done():
+		case <-lp.abandoned:
+			return false
+		}
+	}
+	return false
+}
+
+// finishPreparation records the events that are gone or withheld, carries out the request if it was taken, and turns to
+// the next one.
+func (lp *loop) finishPreparation(r preparedAsk) {
 	now := time.Now()
 	for _, ref := range r.gone {
 		lp.lane.noteGone(ref, now)
@@ -69,37 +107,22 @@ func (lp *loop) finishLookup(r checkedReplay) {
 		lp.status.doubts.isLookingUp = false
 		return
 	}
-	lp.answerAsk(*r.ask, r.lookup, now)
-}
-
-// handleAsks carries out new operator requests.
-func (lp *loop) handleAsks() {
-	now := time.Now()
-	for _, a := range lp.runState.Pending() {
-		if a.Rev <= lp.lastAskRev {
-			continue // already handled; the answer is pending or was just written
-		}
-		lp.lastAskRev = a.Rev
-		if t := (testAsk{}); json.Unmarshal(a.Value, &t) == nil && t.Do == actionTest {
-			lp.startTest(a, t)
-			continue
-		}
-		if r := (lossReport{}); a.Name == TrimmedName && json.Unmarshal(a.Value, &r) == nil && r.Trimmed != nil {
-			lp.lane.losses.adoptTrimmed(parseTrimmed(r.Trimmed, a.Rev))
-			lp.status.lossCheckAt = earlier(lp.status.lossCheckAt, now.Add(deletionDelay))
-			lp.writer.addAnswer(a)
-			continue
-		}
-		if !lp.startLookup(a) {
-			lp.answerAsk(a, lookup{}, now)
-		}
+	lp.reader.adoptSkips()
+	switch t := (testAsk{}); {
+	case !r.isTaken:
+	case json.Unmarshal(r.ask.Value, &t) == nil && t.Do == actionTest:
+		lp.startTest(*r.ask, t)
+	default:
+		lp.answerAsk(*r.ask, r.lookup, now)
 	}
+	lp.isPreparing = false
+	lp.handleAsks()
 }
 
 // answerAsk passes an operator request to the lane, and logs a failure. It is answered once its result is stored.
 func (lp *loop) answerAsk(a state.Ask, found lookup, now time.Time) {
 	if err := lp.lane.handleAsk(a, found, now); err != nil {
-		lp.runLogger().Warn("an operator request failed", "ask", string(a.Value), "err", err)
+		lp.runLogger().Warn("an operator request failed", "ask", a.Name, "err", err)
 	}
 	lp.writer.addAnswer(a)
 }

@@ -25,8 +25,10 @@ var (
 	ErrNoEvent = errors.New("no such event")
 	// ErrWrong means that the request is invalid.
 	ErrWrong = errors.New("invalid request for a webhook")
-	// ErrRefused means that the holder rejected the request. The wrapping error has its reason.
-	ErrRefused = errors.New("the holder refused the request")
+	// ErrNotRunning means that no run could answer the request. The wrapping error says why.
+	ErrNotRunning = errors.New("nothing was requested")
+	// ErrRefused means that the state of an event rules out the request. The wrapping error says why.
+	ErrRefused = errors.New("the request was refused")
 )
 
 // Operator inspects the deliveries of webhooks, and requests that holders replay or drop events. It needs only the
@@ -92,61 +94,6 @@ func (o *Operator) loadLedger(ctx context.Context, id string) (ledger, error) {
 		}
 	}
 	return l, err
-}
-
-// Retry requests an immediate attempt for every waiting event, and returns the number of those events. Unless no event
-// is waiting, it blocks as Carry does.
-func (o *Operator) Retry(ctx context.Context, id string) (n int, err error) {
-	p, err := o.Plan(ctx, id, Replay, Choice{All: Waiting})
-	if err != nil || len(p.Events)+p.Gone+p.Withheld == 0 {
-		return 0, err
-	}
-	return o.Carry(ctx, p)
-}
-
-// Carry submits a plan to the webhook's holder, and returns the number of events affected. That number is 0 for the
-// replay of a range of the log, where it is unknown. Carry updates p.Withheld, p.Unchecked and p.Gone.
-//
-// Carry blocks until the holder has stored the result. If ctx ends first, the error is state.ErrUnanswered and names
-// the holder. ErrRefused is wrapped with the holder's reason. Requests that completed before an error are not undone.
-func (o *Operator) Carry(ctx context.Context, p *Plan) (done int, err error) {
-	k := cluster.Key{Kind: Kind, ID: p.id}
-	p.Withheld, p.Unchecked = 0, 0
-	for _, a := range p.asks {
-		rev, err := state.Request(ctx, o.store, k, a)
-		if err != nil {
-			return done, err
-		}
-		result, err := o.readAskResult(ctx, k, rev)
-		switch {
-		case err != nil:
-			return done, err
-		case result.Error != "":
-			return done, fmt.Errorf("%w: %s", ErrRefused, result.Error)
-		}
-		done += result.Events
-		p.Withheld += result.Withheld
-		p.Unchecked += result.Unchecked
-		p.Gone = max(p.Gone, result.Gone) // only the holder can look into a stream
-	}
-	return done, nil
-}
-
-// readAskResult reads from the cursor the holder's result for the operator request with revision rev.
-func (o *Operator) readAskResult(ctx context.Context, k cluster.Key, rev int64) (askResult, error) {
-	found, err := o.store.Read(ctx, cluster.StatePath(k, cursorName))
-	if err != nil {
-		return askResult{}, fmt.Errorf("read the result for %s: %w", k, err)
-	}
-	var c cursor
-	if err := json.Unmarshal(found[0].Value, &c); !found[0].Deleted && err == nil {
-		for _, a := range c.Answers {
-			if a.Rev == rev {
-				return a, nil
-			}
-		}
-	}
-	return askResult{}, fmt.Errorf("read the result for %s: the holder deleted the request without storing a result; check the deliveries again", k)
 }
 
 // State is the state of an event's delivery.

@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,10 +19,18 @@ import (
 // Choice selects the events to replay or drop, in exactly one of three ways: by name, by state, or, for a replay, by a
 // range of the log that starts after a position or at a time.
 type Choice struct {
-	Events []string // ids, topic/id, or refs
+	// Events are ids, topic/id, or refs. An id or topic/id may also be that of a delivered or dropped event. A ref, which
+	// programs take from a list of undelivered events, may be so only with Again.
+	Events []string
 	All    State
-	After  *events.Position
-	Since  time.Time
+	// AsOf is the Plan.AsOf of a preview, or 0. It limits Events or All to the events that were waiting, in doubt or dead
+	// then, and have stayed so.
+	AsOf int64
+	// Again allows the replay of named events that are delivered or dropped.
+	Again bool
+
+	After *events.Position
+	Since time.Time
 	// Until or Before ends the range: with the event at a position, or before a time. Without them it extends to the
 	// end of the log. Without After and Since it starts with the oldest event.
 	Until  *events.Position
@@ -32,6 +41,8 @@ type Choice struct {
 type Plan struct {
 	Do     Action     `json:"do"`
 	Events []Delivery `json:"events"` // the events to replay or drop; those already delivered have no State
+	// AsOf is the revision at which Events were in their states; see Choice.AsOf.
+	AsOf int64 `json:"as_of,string,omitempty"`
 	// After and Until are set instead of Events for the replay of a range. Again is the number of events of the
 	// webhook's topics in that range, up to the cursor. For a stream, it is the difference of the sequence numbers.
 	After string `json:"after,omitempty"`
@@ -48,10 +59,44 @@ type Plan struct {
 
 	id   string
 	asks []Ask
+	all  State // set if asks have every event in this state
 }
 
-// Plan resolves c to the events that the action would affect. It changes nothing. Errors are ErrWrong, ErrNoEvent and
-// those of Look.
+// maxSightings limits the events in one request to about 500 KB, a third of what etcd accepts by default.
+const maxSightings = 1000
+
+// addAsks adds the requests for the events seen. There is one even for no events, because a replay also ends the wait of
+// an open breaker.
+func (p *Plan) addAsks(seen []sighting, isNamed bool) {
+	if len(seen) == 0 {
+		p.asks = []Ask{{Do: p.Do, Seen: []sighting{}}}
+	}
+	for batch := range slices.Chunk(seen, maxSightings) {
+		p.asks = append(p.asks, Ask{Do: p.Do, Seen: batch, Named: isNamed})
+	}
+}
+
+// sightEvents returns the events of p as the ledger l records them.
+func (p *Plan) sightEvents(l ledger) (all []sighting) {
+	for _, d := range p.Events {
+		s, e := l.findEntry(d.Event)
+		seen := sighting{Event: d.Event, State: cmp.Or(s, d.State)}
+		if s != "" {
+			seen.stored = cluster.Guard{Path: cluster.StatePath(cluster.Key{Kind: Kind, ID: p.id}, s.dir()+d.Event), Rev: e.rev}
+		}
+		if s != Waiting {
+			seen.Since = e.Since
+		}
+		all = append(all, seen)
+	}
+	return all
+}
+
+// isLater reports whether an entry that was created at a revision is too new for c.
+func (c Choice) isLater(created int64) bool { return c.AsOf != 0 && created > c.AsOf }
+
+// Plan resolves c to the events that the action would affect. It changes nothing. Errors are ErrWrong, ErrNoEvent,
+// those of Look, and ErrRefused if the events have changed since the operator saw them.
 func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*Plan, error) {
 	if err := c.validate(do); err != nil {
 		return nil, err
@@ -63,21 +108,19 @@ func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*P
 	p := &Plan{Do: do, Events: []Delivery{}, Disabled: d.Disabled, id: id}
 	switch {
 	case c.All != "":
-		p.asks = []Ask{{Do: do, All: c.All}}
-		for _, e := range d.Events {
-			if e.State == c.All {
-				p.Events = append(p.Events, e)
-			}
-		}
+		err = p.selectByState(l, d, c)
 	case len(c.Events) > 0:
-		if err := o.planNamed(ctx, p, d, c.Events); err != nil {
-			return p, err
-		}
+		err = o.planNamed(ctx, p, l, d, c)
 	case (c.After == nil || !c.Before.IsZero()) && len(d.Topics) == 0:
 		return nil, fmt.Errorf("%w: its events are not stored in etcd and can't be searched by time; give a position", ErrWrong)
 	default:
 		return p, o.planRange(ctx, p, d, c)
 	}
+	if err != nil {
+		return p, err
+	}
+	p.AsOf = cmp.Or(c.AsOf, l.rev, 1)
+	p.addAsks(p.sightEvents(l), c.All == "") // before the exclusions, which the holder records and counts
 	if err := p.excludeGone(c); err != nil {
 		return p, err
 	}
@@ -85,31 +128,57 @@ func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*P
 	return p, nil
 }
 
-// PlanAll returns a plan for each webhook that has events in the state all, by the webhook's id. It reads only the keys
-// of the ledgers, so the events have only a ref and a state, and include those that a replay will omit. The ledger of
-// a removed webhook has a plan too. The error may be ErrWrong.
-func (o *Operator) PlanAll(ctx context.Context, do Action, all State) (map[string]*Plan, error) {
-	if err := (Choice{All: all}).validate(do); err != nil {
+// selectByState adds the events that have an entry in the state c.All to p, even those whose retry is in flight.
+func (p *Plan) selectByState(l ledger, d Deliveries, c Choice) error {
+	p.all = c.All
+	for _, event := range d.Events {
+		if e, ok := l.entries[c.All.dir()][event.Event]; ok && c.isLater(e.created) {
+			p.all = ""
+		} else if ok {
+			p.Events = append(p.Events, event)
+		}
+	}
+	if c.AsOf != 0 && len(p.Events) == 0 {
+		return fmt.Errorf("%w: none of the chosen events is left: they were delivered, dropped or replayed meanwhile", ErrRefused)
+	}
+	return nil
+}
+
+// PlanAll returns a plan for each webhook that has events in the state c.All, by the webhook's id. It reads only the
+// keys of the ledgers, so the events have only a ref and a state, and include those that a replay will omit. The ledger
+// of a removed webhook has a plan too. The error may be ErrWrong.
+func (o *Operator) PlanAll(ctx context.Context, do Action, c Choice) (map[string]*Plan, error) {
+	if err := c.validate(do); err != nil {
 		return nil, err
 	}
-	plans, dir := map[string]*Plan{}, all.dir()
+	seen, hasLater, rev := map[string][]sighting{}, map[string]bool{}, int64(0)
 	root := strings.TrimSuffix(cluster.StatePath(cluster.Key{Kind: Kind}, ""), "/")
 	err := o.store.List(ctx, lease.Range{Below: root, KeysOnly: true}, func(b cluster.Batch) error {
+		rev = b.Rev
 		for _, r := range b.Records {
 			id, name, _ := strings.Cut(strings.TrimPrefix(r.Path, root), "/")
-			ref, ok := strings.CutPrefix(name, dir)
-			if !ok {
-				continue
+			if ref, ok := strings.CutPrefix(name, c.All.dir()); ok && c.isLater(r.Created) {
+				hasLater[id] = true
+			} else if ok {
+				seen[id] = append(seen[id], sighting{Event: ref, State: c.All})
 			}
-			if plans[id] == nil {
-				plans[id] = &Plan{Do: do, id: id, asks: []Ask{{Do: do, All: all}}}
-			}
-			plans[id].Events = append(plans[id].Events, Delivery{Event: ref, State: all})
 		}
 		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list the deliveries of all webhooks: %w", err)
+	}
+	plans := map[string]*Plan{}
+	for id, all := range seen {
+		p := &Plan{Do: do, AsOf: cmp.Or(c.AsOf, rev), id: id}
+		if !hasLater[id] {
+			p.all = c.All
+		}
+		for _, e := range all {
+			p.Events = append(p.Events, Delivery{Event: e.Event, State: e.State})
+		}
+		p.addAsks(all, false)
+		plans[id] = p
 	}
 	return plans, nil
 }
@@ -175,23 +244,30 @@ func (c Choice) validate(do Action) error {
 		return fmt.Errorf("%w: a range of the log can have only one start and one end", ErrWrong)
 	case do == Drop && c.Events == nil && c.All == "":
 		return fmt.Errorf("%w: a range of the log can't be dropped, only events that are waiting, in doubt or dead", ErrWrong)
+	case c.AsOf < 0 || c.AsOf > 0 && len(c.Events) == 0 && c.All == "":
+		return fmt.Errorf("%w: the revision of a dry run is a positive number, and applies only to event names or a state", ErrWrong)
+	case c.Again && (do == Drop || len(c.Events) == 0):
+		return fmt.Errorf("%w: again applies only to a replay by name", ErrWrong)
 	}
 	return nil
 }
 
 // planNamed adds the named events to p. It searches the ledger's entries first and then, for a replay, the log.
-func (o *Operator) planNamed(ctx context.Context, p *Plan, d Deliveries, names []string) error {
+func (o *Operator) planNamed(ctx context.Context, p *Plan, l ledger, d Deliveries, c Choice) error {
 	var missing []string
-	for _, name := range names {
+	for _, name := range c.Events {
 		found, err := findByName(name, d.Events, func(e Delivery) string { return e.Event })
 		switch {
 		case err != nil:
 			return err
-		case found != nil:
-			p.addEvent(*found)
-		default:
+		case found == nil:
 			missing = append(missing, name)
+			continue
 		}
+		if s, e := l.findEntry(found.Event); c.isLater(e.created) {
+			return fmt.Errorf("%w: %s event %s: %s", ErrRefused, p.Do, found.Name(), describeChange(s))
+		}
+		p.addEvent(*found)
 	}
 	if len(missing) == 0 {
 		return nil
@@ -201,9 +277,27 @@ func (o *Operator) planNamed(ctx context.Context, p *Plan, d Deliveries, names [
 		candidates = append(candidates, eventName(e.Event))
 	}
 	if p.Do == Drop {
-		return noEventError(missing[0], candidates, "only events that are waiting, in doubt or dead can be dropped; see drm deliveries")
+		const rule = "only events that are waiting, in doubt or dead can be dropped; see drm deliveries"
+		if fate, err := o.findSettledFate(ctx, p.id, l, d.Topics, missing[0]); err == nil && fate.State != Pending {
+			return noEventError(missing[0], nil, describeChange(fate.State)+"; "+rule)
+		}
+		return noEventError(missing[0], candidates, rule)
 	}
-	return o.planSettled(ctx, p, d, missing, candidates)
+	if err := o.planSettled(ctx, p, d, missing, candidates); err != nil {
+		return err
+	}
+	i := slices.IndexFunc(missing, func(name string) bool {
+		_, _, _, err := eventlog.ParseRef(name)
+		return !c.Again && (err == nil || c.AsOf != 0)
+	})
+	if i < 0 {
+		return nil
+	}
+	s := Unknown // the fate of an event outside etcd is not always recorded
+	if fate, err := o.findSettledFate(ctx, p.id, l, d.Topics, missing[i]); err == nil {
+		s = fate.State
+	}
+	return fmt.Errorf(`%w: replay event %s: %s; to send it anyway, use drm replay --again, or "again" in the API`, ErrRefused, eventName(missing[i]), describeChange(s))
 }
 
 // maxSuggestionCandidates limits the names that are searched for a "did you mean" suggestion.
@@ -215,7 +309,7 @@ func (o *Operator) planSettled(ctx context.Context, p *Plan, d Deliveries, names
 	if len(d.Topics) == 0 {
 		for _, name := range names {
 			if _, _, _, err := eventlog.ParseRef(name); err != nil {
-				return noEventError(name, candidates, "the webhook has no record of it, and its source is outside etcd; name a delivered event by its ref, as drm deliveries -o json shows it")
+				return noEventError(name, candidates, "the webhook has no record of it, and its source is outside etcd; name a delivered event by its ref, as drm deliveries -o json shows it, and add --again")
 			}
 			p.addEvent(Delivery{Event: name})
 		}
@@ -267,13 +361,11 @@ func noEventError(name string, candidates []string, reason string) error {
 	return fmt.Errorf("find event %s: %w: %s%s", name, ErrNoEvent, reason, hint)
 }
 
-// addEvent adds a request for e to the plan, unless it has one.
+// addEvent adds e to the plan, unless it is there.
 func (p *Plan) addEvent(e Delivery) {
-	if slices.ContainsFunc(p.asks, func(a Ask) bool { return a.Event == e.Event }) {
-		return
+	if !slices.ContainsFunc(p.Events, func(other Delivery) bool { return other.Event == e.Event }) {
+		p.Events = append(p.Events, e)
 	}
-	p.Events = append(p.Events, e)
-	p.asks = append(p.asks, Ask{Do: p.Do, Event: e.Event})
 }
 
 // findByName returns the candidate whose ref matches name, or nil if there is none. It returns an error if
@@ -335,10 +427,8 @@ func (o *Operator) excludeWithheld(ctx context.Context, p *Plan, l ledger, c Cho
 	l.inferMatches(s)
 	all := make([]candidate, len(p.Events))
 	for i, e := range p.Events {
-		all[i].ref = e.Event
-		if m := l.entries[e.State.dir()][e.Event].Match; m != matchInherited || c.All != "" {
-			all[i].match = m
-		}
+		_, stored := l.findEntry(e.Event)
+		all[i] = newCandidate(e.Event, stored.Match, c.All == "")
 	}
 	get := func(ctx context.Context, ref string) (events.Event, error) {
 		topic, id, at, err := eventlog.ParseRef(ref)

@@ -132,7 +132,7 @@ func TestEventsAreFoundByName(t *testing.T) {
 		{Replay, []string{"later"}, nil, ErrNoEvent, "has not reached it"},
 		{Replay, []string{"foreign"}, nil, ErrNoEvent, "neither in the log nor in the webhook's records"},
 	} {
-		p, err := o.Plan(t.Context(), "shop", c.do, Choice{Events: c.names})
+		p, err := o.Plan(t.Context(), "shop", c.do, Choice{Events: c.names, Again: c.do == Replay})
 		if c.err != nil {
 			if !errors.Is(err, c.err) || !strings.Contains(err.Error(), c.wantText) {
 				t.Errorf("%s %v: %v; want %v, %s", c.do, c.names, err, c.err, c.wantText)
@@ -147,8 +147,8 @@ func TestEventsAreFoundByName(t *testing.T) {
 		for _, e := range p.Events {
 			got = append(got, e.Name())
 		}
-		if !slices.Equal(got, c.want) || len(p.asks) != len(c.want) {
-			t.Errorf("%s %v: %v, %d asks; want %v", c.do, c.names, got, len(p.asks), c.want)
+		if !slices.Equal(got, c.want) || len(p.asks[0].Seen) != len(c.want) {
+			t.Errorf("%s %v: %v, %d requested; want %v", c.do, c.names, got, len(p.asks[0].Seen), c.want)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func TestEventsOfAnExternalSource(t *testing.T) {
 	if d, err := o.Look(t.Context(), "shop"); err != nil || d.Backlog != nil || d.Counts[Dead] != 1 || d.Cursor != "9" {
 		t.Errorf("%+v, %v", d, err)
 	}
-	if p, err := o.Plan(t.Context(), "shop", Replay, Choice{Events: []string{"o-1", settled}}); err != nil || len(p.asks) != 2 || p.asks[1].Event != settled {
+	if p, err := o.Plan(t.Context(), "shop", Replay, Choice{Events: []string{"o-1", settled}, Again: true}); err != nil || len(p.asks[0].Seen) != 2 || p.asks[0].Seen[1].Event != settled {
 		t.Errorf("%+v, %v", p, err)
 	}
 	if _, err := o.Plan(t.Context(), "shop", Replay, Choice{Events: []string{"o-0"}}); !errors.Is(err, ErrNoEvent) || !strings.Contains(err.Error(), "by its ref") {
@@ -184,8 +184,8 @@ func TestManyEventsAreChosen(t *testing.T) {
 		}
 		return p
 	}
-	if p := plan(Drop, Choice{All: Waiting}); len(p.Events) != 1 || p.asks[0] != (Ask{Do: Drop, All: Waiting}) {
-		t.Errorf("all that waits: %+v", p)
+	if p := plan(Drop, Choice{All: Waiting}); len(p.Events) != 2 || len(p.asks[0].Seen) != 2 {
+		t.Errorf("all that waits, with the retry in flight: %+v", p)
 	}
 	if p := plan(Replay, Choice{After: &events.Position{}}); p.Again != 7 || p.After != "0" || len(p.asks) != 1 {
 		t.Errorf("all of the log: %+v", p)
@@ -203,6 +203,9 @@ func TestManyEventsAreChosen(t *testing.T) {
 		{Replay, Choice{All: Dead, Events: []string{"dead"}}},
 		{Drop, Choice{After: &events.Position{}}},
 		{Drop, Choice{Since: time.Now()}},
+		{Replay, Choice{Since: time.Now(), AsOf: 7}},
+		{Replay, Choice{All: Dead, AsOf: -1}},
+		{Replay, Choice{All: Dead, Again: true}},
 	} {
 		if p, err := o.Plan(t.Context(), "shop", wrong.do, wrong.c); !errors.Is(err, ErrWrong) {
 			t.Errorf("%s %+v: %+v, %v", wrong.do, wrong.c, p, err)

@@ -146,7 +146,7 @@ func TestDeadLetterIsAcknowledgedWhenDropped(t *testing.T) {
 	if b.lane.isRedelivery(b.log[0]); b.acked[ref] || len(b.lane.settled) > 0 {
 		t.Error("the dead letter is acknowledged; want it kept")
 	}
-	err := b.lane.applyToEvent(ref, Drop, b.now)
+	_, err := b.lane.applyAsk(Ask{Do: Drop, Event: ref}, nil, b.now)
 	if b.commit(); err != nil || !b.acked[ref] {
 		t.Errorf("the drop has ended with %v; want the event acknowledged", err)
 	}

@@ -60,6 +60,14 @@ type candidate struct {
 	match match
 }
 
+// newCandidate returns the event ref, whose entry has the match m. To name an event overrules matchInherited.
+func newCandidate(ref string, m match, isNamed bool) candidate {
+	if isNamed && m == matchInherited {
+		m = ""
+	}
+	return candidate{ref, m}
+}
+
 // subjectError is the error of a stream for a message that the spec's subjects or consumer exclude.
 type subjectError interface {
 	error

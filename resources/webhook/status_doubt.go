@@ -131,8 +131,9 @@ func (s *statusReporter) notifyBlocked() {
 	s.notices.Add(notice.Blocked, notice.Data{State: stateInDoubt, Since: d.failedAt, Reason: s.blocker.reason, Event: eventName(d.ref)})
 }
 
-// explainBlocker returns the reason of the blocker d. An ordering key is part of the event's data, so it is quoted,
-// and shortened, only if the spec is known to select the event.
+// explainBlocker returns the reason of the blocker d. Its commands have the ref, so that several operators can run them
+// without a duplicate. An ordering key is part of the event's data, so it is quoted, and shortened, only if the spec is
+// known to select the event.
 func (s *statusReporter) explainBlocker(d *delivery) string {
 	blocked := "all later events"
 	if s.spec.Ordering == orderKey && d.key != d.ref {
@@ -141,6 +142,6 @@ func (s *statusReporter) explainBlocker(d *delivery) string {
 			blocked = fmt.Sprintf("the ordering key %.100q", d.key)
 		}
 	}
-	return fmt.Sprintf("%[1]s is in doubt and blocks %[2]s: check it with the receiver, then run drm replay %[3]s %[1]s or drm drop %[3]s %[1]s",
-		eventName(d.ref), blocked, s.claim.Key)
+	return fmt.Sprintf("%[1]s is in doubt and blocks %[2]s: check it with the receiver, then run drm replay %[3]s %[4]s or drm drop %[3]s %[4]s",
+		eventName(d.ref), blocked, s.claim.Key, d.ref)
 }

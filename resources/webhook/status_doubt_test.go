@@ -51,7 +51,7 @@ func TestDoubtNoticesAreBounded(t *testing.T) {
 		s.doubts = doubtReview{notified: found.notified}
 		expect("after a move", 3*time.Hour, 2)
 		for want := 2; want < 4; want++ {
-			b.lane.applyToAll(InDoubt, Drop, time.Now())
+			b.lane.applyToAll(b.lane.listCandidates(Ask{All: InDoubt}), Drop, nil, time.Now())
 			expect("all resolved", time.Second, want)
 			addDoubt()
 			expect("while an outcome may be reported", doubtDelay, want)

@@ -18,6 +18,7 @@
 //   - Every event is delivered, or is in the ledger with a reason: waiting, in doubt or dead. An event that is trimmed
 //     from the log before that is counted in the ledger as lost.
 //   - No attempt, probe or copy is made of an event that the current spec doesn't select.
+//   - A replay or a drop affects only the events of its plan, and only while they are in the states that it saw.
 //   - A stream that deletes acknowledged messages keeps a dead letter until it is delivered, dropped or copied.
 //   - Nothing is sent once the claim is lost. The epoch is sent as a fencing token in the header drm-fence, so that a
 //     receiver can refuse requests that a paused process still had in its buffers.
@@ -79,12 +80,13 @@
 //	ledger.go                the stored entries
 //	ledger_history.go        the selections, and the ranges that were passed over
 //	ledger_exclusion.go      events that a lazy cursor may have skipped
-//	legacy.go                ledgers of earlier releases
+//	legacy.go                ledgers and holders of earlier releases
 //	loss.go                  the stored counts of lost events
 //	loss_recorder.go         how trim counts events before it deletes them
 //
 //	operator.go              the inspection and control of a webhook from outside its run
 //	operator_plan.go         which events a replay or a drop affects
+//	operator_ask.go          whether a webhook can answer, and how a plan reaches its holder
 //	sample.go                drm validate --sample
 package webhook
 

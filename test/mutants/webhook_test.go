@@ -262,7 +262,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A replay keeps the order within each key.", broken: "all waiting events are sent at once",
-		edits: []edit{{"resources/webhook/lane_ask.go", "l.active[d.ref] != nil || !l.isFirstOfKey(d)", "l.active[d.ref] != nil"}},
+		edits: []edit{{"resources/webhook/lane_ask.go", "l.active[d.ref] == nil && l.isFirstOfKey(d)", "l.active[d.ref] == nil"}},
 		in:    "resources/webhook", test: "TestOperatorsDecideAboutAllThatWaits", output: `want the first of each`,
 	},
 	{
