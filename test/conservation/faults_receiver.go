@@ -52,7 +52,7 @@ func killApplication(when gatewayFault) func(*stage) {
 		s.sendPaced(3 * orderingKeys)
 		s.awaitStatus("the blocking event in a notice and in last_error", func(f *feed, got status) bool {
 			s.recordEvents(s.notices, (*feed).recordNotice)
-			return f.record.webhook.keys == 0 || f.blocker != "" && strings.Contains(got.LastError, "drm replay "+f.key()+" "+f.blocker)
+			return f.record.webhook.keys == 0 || f.blocker != "" && strings.Contains(got.LastError, "~"+strings.Replace(f.blocker, "/", "~", 1)+" or drm drop "+f.key()+" ")
 		})
 	}
 }

@@ -28,5 +28,6 @@ export const pauseSchedule = name => drm('pause', `schedule/${name}`);
 export const resumeSchedule = name => drm('resume', `schedule/${name}`);
 export const removeSchedule = name => drm('remove', `schedule/${name}`);
 
-// settle replays or drops one event, or all events in the state all.
-export const settle = (verb, key, {all, event}) => drm(verb, key, all ? '--all-' + all.replace('in_', '') : event);
+// settle replays or drops one event, or all events in the state all, as a dry run saw them at the revision asOf.
+export const settle = (verb, key, {all, event, asOf}) =>
+  drm(verb, key, all ? '--all-' + all.replace('in_', '') : event, asOf && '--as-of', asOf);

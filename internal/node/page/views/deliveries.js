@@ -119,10 +119,11 @@ function renderButtons(webhook, selection, suffix, subject, gone) {
   });
 }
 
-// confirmSettle offers to replay or drop the selected events of a webhook. A dry run finds out which events these are.
+// confirmSettle offers to replay or drop the selected events of a webhook. A dry run finds out which events these are,
+// and its revision limits the confirmed request to them.
 export async function confirmSettle(verb, key, selection) {
   const path = `${resourcePath(key)}/${verb}`;
-  const {events, withheld} = await request(path, {...selection, dry_run: true});
+  const {events, withheld, as_of: asOf} = await request(path, {...selection, dry_run: true});
   const subject = events.length === 1 ? shortenEventRef(events[0].event) : pluralize(events.length, 'event');
   let effect = 'Dropped events are not sent again. They stay in the log, so you can replay them later.';
   if (verb === 'replay') {
@@ -135,7 +136,16 @@ export async function confirmSettle(verb, key, selection) {
     title: `${capitalize(verb)} ${subject}`,
     content: el('p', {}, effect),
     button: capitalize(verb),
-    action: () => request(path, selection),
-    command: () => commands.settle(verb, key, {all: selection.all, event: selection.events?.[0]}),
+    async action() {
+      const {done} = await request(path, {...selection, as_of: asOf});
+      if (done < events.length) throw new Error(describeShortfall(verb, done, events.length));
+    },
+    command: () => commands.settle(verb, key, {all: selection.all, event: selection.events?.[0], asOf}),
   });
+}
+
+function describeShortfall(verb, done, total) {
+  const share = `${formatCount(done)} of ${pluralize(total, 'event')} ${verb === 'drop' ? 'dropped' : 'replayed'}`;
+  const reasons = 'delivered, dropped or replayed meanwhile, being sent, behind an earlier event, withheld or gone';
+  return `${share}; the others are ${reasons}`;
 }
