@@ -177,7 +177,7 @@ func (p *Page) Pending() []Ask {
 // takenName is the name of the key that Take writes. Only its revision matters, and Load omits it.
 const takenName = "taken"
 
-// Take announces that the run is about to execute ask, and returns false if ask has been withdrawn or the claim is lost.
+// Take announces that the run is about to execute ask. It returns false if ask was withdrawn or the claim is lost.
 // Pending may lag behind a withdrawal, so a run must not execute a request of Request that it hasn't taken. Take can be
 // called again after any error.
 func (p *Page) Take(ctx context.Context, ask Ask) (bool, error) {
@@ -217,7 +217,7 @@ var (
 
 // Request sends an operator request to the holder of a resource if the guards hold, and returns once the holder has
 // executed it. It returns the revision of the request, under which kinds store their results. If ctx ends first,
-// Request deletes the request and returns ErrUnanswered or ErrUnconfirmed, naming the resource's holder if there is one.
+// Request deletes the request and returns ErrUnanswered or ErrUnconfirmed, naming the holder if there is one.
 func Request(ctx context.Context, store *lease.Store, k cluster.Key, request any, guards ...cluster.Guard) (rev int64, err error) {
 	value, err := json.Marshal(request)
 	if err != nil {

@@ -27,7 +27,7 @@ func TestRequestIsEitherWithdrawnOrTaken(t *testing.T) {
 		}()
 		<-p.Asked()
 		ask := p.Pending()[0]
-		if want == ErrUnconfirmed {
+		if id == "taken" {
 			if isTaken, err := p.Take(testContext(t), ask); !isTaken || err != nil {
 				t.Fatalf("Take of a pending request returned %v, %v; want true", isTaken, err)
 			}

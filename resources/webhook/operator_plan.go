@@ -19,12 +19,12 @@ import (
 // Choice selects the events to replay or drop, in exactly one of three ways: by name, by state, or, for a replay, by a
 // range of the log that starts after a position or at a time.
 type Choice struct {
-	// Events are ids, topic/id, or refs. An id or topic/id may also be that of a delivered or dropped event. A ref, which
-	// programs take from a list of undelivered events, may be so only with Again.
+	// Events are ids, topic/id, or refs. An id or topic/id may also name a delivered or dropped event. A ref, which
+	// programs take from a list of undelivered events, may do so only with Again.
 	Events []string
 	All    State
-	// AsOf is the Plan.AsOf of a preview, or 0. It limits Events or All to the events that were waiting, in doubt or dead
-	// then, and have stayed so.
+	// AsOf is the Plan.AsOf of a dry run, or 0. It limits Events or All to the events that were waiting, in doubt or
+	// dead then, and have stayed so.
 	AsOf int64
 	// Again allows the replay of named events that are delivered or dropped.
 	Again bool
@@ -65,8 +65,8 @@ type Plan struct {
 // maxSightings limits the events in one request to about 500 KB, a third of what etcd accepts by default.
 const maxSightings = 1000
 
-// addAsks adds the requests for the events seen. There is one even for no events, because a replay also ends the wait of
-// an open breaker.
+// addAsks adds the requests for the events seen. There is one even for no events, because a replay also ends the wait
+// of an open breaker.
 func (p *Plan) addAsks(seen []sighting, isNamed bool) {
 	if len(seen) == 0 {
 		p.asks = []Ask{{Do: p.Do, Seen: []sighting{}}}
