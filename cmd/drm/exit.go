@@ -110,7 +110,7 @@ const signalsHelp = `SIGTERM, SIGINT  Shut down gracefully: hand off all resourc
 SIGHUP           Reload the log level and etcd's endpoints, user, password and TLS files from the
                  --env-file. Nothing restarts. Reload a new password before you change it in etcd.
                  Certificates that are renewed in place need no signal: each new connection reads them.
-SIGQUIT          Print the stacks of all goroutines and exit. Use this for bug reports.
+SIGQUIT          Print the stacks of all goroutines and exit. For a bug report, send it to the worker.
 SIGPIPE          Ignored: the node keeps running if the reader of its log exits.
 
-Send signals to the supervisor, the process started as "drm run". It forwards them to its worker.`
+Send the others to the supervisor, the process started as "drm run". It forwards them to its worker.`

@@ -194,7 +194,7 @@ func (j *job) listWrapperProcesses() []int {
 	program, _ := os.Stat(j.cmd.Path)
 	return slices.DeleteFunc(j.listProcesses(), func(pid int) bool {
 		running, _ := os.Stat(fmt.Sprintf("/proc/%d/exe", pid))
-		return pid != j.cmd.Process.Pid && !os.SameFile(program, running) // only root can read the link of drm's supervisor
+		return !os.SameFile(program, running)
 	})
 }
 

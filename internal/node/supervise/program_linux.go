@@ -70,7 +70,6 @@ func superviseProgram(log *slog.Logger) error {
 // signals in ignored. reread supplies the login when etcd refuses the one that the worker has sent. Crashes end
 // as in Run.
 func Wrap(signals chan os.Signal, ignored []os.Signal, warn func(string), reread LoginReader) (code int, status syscall.WaitStatus, err error) {
-	abortOnCrash()
 	signal.Notify(signals, WrapperSignals()...)
 	restore := IgnoreDuringStart(signals, ignored)
 	s, err := startSelf(Options{
@@ -81,6 +80,7 @@ func Wrap(signals chan os.Signal, ignored []os.Signal, warn func(string), reread
 	if err != nil {
 		return 0, 0, err
 	}
+	abortOnCrash()
 	code, status = s.watch()
 	return code, status, nil
 }

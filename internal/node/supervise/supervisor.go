@@ -81,7 +81,6 @@ type LoginReader = func() (user, password string, err error)
 // The caller must have validated the worker's settings, because Run takes the worker's code 2 for a crash, and returns
 // ExitCrashed. A crash of this process ends it with SIGABRT.
 func Run(cmd *exec.Cmd, o Options) (code int, err error) {
-	abortOnCrash()
 	o.isCrash = func(string) bool { return true } // a crash during startup leaves no report
 	s, err := startWorker(cmd, o, func(cmd *exec.Cmd, pipes ...*os.File) error {
 		cmd.ExtraFiles = pipes
@@ -90,6 +89,7 @@ func Run(cmd *exec.Cmd, o Options) (code int, err error) {
 	if err != nil {
 		return 0, err
 	}
+	abortOnCrash()
 	code, _ = s.watch()
 	return code, nil
 }
