@@ -271,7 +271,8 @@ func (tl *timeline) findHolder(path string) nodeName {
 func (tl *timeline) completeMove(at moveRef, m move) {
 	open := at.moves[at.i]
 	m.from = open.from
-	if m.gap == unknownGap && open.gap == noGap && (at.what == Died || at.what == Left) && !tl.relisting {
+	sawEnd := at.what == Left || at.what == Died && at.why != "" // leases may be revoked long after the process has died
+	if m.gap == unknownGap && open.gap == noGap && sawEnd && !tl.relisting {
 		m.gap = gapMillis(cluster.Duration(tl.now.Sub(open.at)))
 	}
 	at.moves[at.i] = m

@@ -233,3 +233,21 @@ func TestAMoveIgnoresAWrongClock(t *testing.T) {
 		})
 	}
 }
+
+// A node that was killed with its supervisor revokes its old leases when it restarts. That isn't when it died.
+func TestARevocationDoesNotDateADeath(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "r1")
+		r.writeKey("cordons/a", "x")
+		a := r.start("a")
+		r.start("b")
+		began := time.Now()
+		r.pause = time.Second
+		r.kill("b", byRevocation)
+		r.pause = 30 * time.Second
+		r.start("b")
+		if e := a.Query(history.Query{Since: began}).Entries[0]; e.What != history.Died || e.Outcome.Restarted != 1 || e.UnknownGaps != 1 {
+			t.Errorf("got %+v with the gaps %+v, want a death, and a restart after an unknown time", e, e.Gap)
+		}
+	})
+}
