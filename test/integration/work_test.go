@@ -95,7 +95,9 @@ func TestWorkExitCodes(t *testing.T) {
 
 	w.awaitCount("loop", "start", 2)
 	w.awaitCount("killed", "start", 2)
-	w.awaitRow("loop", "exit code 3: no newline")
+	if row := w.awaitRow("loop", "no newline"); !strings.Contains(row, "exit code 3: no newline") {
+		t.Errorf("want the exit code and the last line:\n%s", row)
+	}
 	w.awaitRow("killed", "signal 9")
 	w.awaitRow("rename", "$DRM_SAVE.tmp: No such file")
 	w.awaitRow("zero", "done")
