@@ -221,7 +221,7 @@ func TestMissingResourceIsNotRequestedInALoop(t *testing.T) {
 func TestPastReasonIsOnlyForUnassignedResources(t *testing.T) {
 	t.Parallel()
 	b := openTab(t, newTestCluster(t).start(drm.Options{ID: "a"}).url, 1200, 900, "light")
-	got := evaluate[string](b, `import('./model.js').then(({rewindCluster}) => {
+	got := evaluate[string](b, `import('./rewind.js').then(({rewindCluster}) => {
 		const resources = new Map(['held', 'released', 'moving'].map(key => [key, {key}]));
 		const moves = [
 			{key: 'released', at: 2, from: 'a', epoch: '10'}, {key: 'moving', at: 5, gap: 3, from: 'a', to: 'b', epoch: '11'},

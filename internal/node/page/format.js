@@ -42,6 +42,20 @@ export function formatDuration(ms) {
   return `${Math.floor(ms / day)} d`;
 }
 
+// formatDowntime rounds a duration up, so that "at most" and "within" stay true: 104.2 s is "1 min 45 s".
+export function formatDowntime(ms) {
+  const unit = ms < second ? 1 : ms < 10 * second ? 100 : ms < hour ? second : ms < day ? minute : day;
+  const rounded = Math.ceil(ms / unit) * unit;
+  const seconds = rounded > minute ? (rounded % minute) / second : 0;
+  return formatDuration(rounded) + (seconds ? ` ${seconds} s` : '');
+}
+
+// formatGap formats the downtime of a move, or that of a resource's last move. It returns '' if there was none.
+export function formatGap({gap, gap_unknown, gap_is_upper_bound}) {
+  if (gap_unknown) return 'unknown';
+  return gap == null ? '' : (gap_is_upper_bound && gap ? '≤ ' : '') + formatDowntime(gap);
+}
+
 // formatElapsed rounds a duration down to whole seconds, so that a running counter doesn't flicker.
 export const formatElapsed = ms => formatDuration(Math.floor(ms / second) * second);
 
@@ -52,6 +66,3 @@ export const replaceUnderscores = name => name.replace(/_/g, ' ');
 
 // capitalize capitalizes text, unless its first word looks like a name, a path or a URL.
 export const capitalize = text => (/^[a-z]+\b(?![-:/.\d_])/.test(text) ? text[0].toUpperCase() + text.slice(1) : text);
-
-// formatGap formats a downtime that an event has caused. For a lost node, only an upper bound is known.
-export const formatGap = (gap, event) => (event.type === 'lost' ? '≤ ' : '') + formatDuration(gap);

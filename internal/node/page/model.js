@@ -133,6 +133,7 @@ export const countResources = list => list.reduce((sum, resource) => sum + (reso
 
 // parseEvent converts one entry of v1/history. Its moves may be only the first few of count.
 export function parseEvent(raw) {
+  const gap_is_upper_bound = ['died', 'lost', 'etcd_outage'].includes(raw.what); // as in Entry.HasBoundedGaps
   return {
     id: raw.id,
     at: Date.parse(raw.at),
@@ -145,7 +146,7 @@ export function parseEvent(raw) {
     gap: raw.gap_ms,
     unknownGaps: raw.unknown_gaps ?? 0,
     flows: raw.flows ?? [],
-    moves: raw.moves.map(parseMove),
+    moves: raw.moves.map(move => ({...parseMove(move), gap_is_upper_bound})),
   };
 }
 
@@ -198,54 +199,9 @@ export function listMoves(events) {
     .sort((a, b) => compareRevisions(a.epoch, b.epoch));
 }
 
-const noHolderDetail = 'no node held it';
-
-// rewindCluster returns a copy of cluster as it was at time, by replaying the history up to then. The history must
-// contain all moves.
-export function rewindCluster(cluster, time) {
-  const past = copyCluster(cluster);
-  for (const node of past.nodes) Object.assign(node, {state: 'ready', cordon: null});
-  for (const resource of past.resources.values()) {
-    Object.assign(resource, {
-      holder: null,
-      error: null,
-      phase: 'pending',
-      reason: 'waiting',
-      detail: noHolderDetail,
-    });
-  }
-  for (const event of past.history.filter(event => event.type === 'put' && event.at > time)) {
-    for (const move of event.moves) past.resources.delete(move.key);
-  }
-  for (const move of listMoves(past.history)) {
-    const resource = past.resources.get(move.key);
-    if (!resource) continue;
-    if (move.at <= time) replayMove(resource, move);
-    else if (move.stoppedAt <= time && !isHealthChange(move.event)) replayMove(resource, {...move, to: null});
-  }
-  past.history = past.history.filter(event => event.at <= time);
-  for (const event of past.history) {
-    const node = event.node && findNode(past, event.node);
-    if (node) replayNodeEvent(node, event);
-  }
-  return past;
-}
-
-function replayNodeEvent(node, event) {
-  const cordonState = {drained: 'draining', cordoned: 'cordoned'}[event.type];
-  node.state = isDeparture(event) ? 'gone' : (cordonState ?? 'ready');
-  node.cordon = cordonState ? {reason: event.note} : null;
-}
-
-function replayMove(resource, {event, at, from, to, gap, gap_unknown, epoch}) {
-  if (event.type === 'trouble') {
-    Object.assign(resource, {error: event.note, phase: 'troubled', state: 'troubled', since: at});
-  } else if (event.type === 'recovered') {
-    Object.assign(resource, {error: null, phase: 'running', state: 'running', since: at});
-  } else {
-    const phase = !to ? 'pending' : resource.error ? 'troubled' : 'running';
-    const detail = to ? null : noHolderDetail;
-    Object.assign(resource, {holder: to, from, gap, gap_unknown, epoch, movedAt: at, phase, detail});
-    if (!resource.error) Object.assign(resource, {since: at, state: 'running'});
-  }
-}
+// listPlacements returns the changes of holder in some events, as they were known at time: a move that was under way
+// then has no new holder.
+export const listPlacements = (events, time) =>
+  listMoves(events.filter(event => !isHealthChange(event)))
+    .filter(move => move.stoppedAt <= time)
+    .map(move => (move.at <= time ? move : {...move, to: null}));

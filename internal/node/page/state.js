@@ -1,6 +1,7 @@
 // The state that the views share, and the scheduling of renders.
 import {loadAllMoves, staleSince, watchCluster} from './data.js';
-import {copyCluster, rewindCluster} from './model.js';
+import {copyCluster} from './model.js';
+import {rewindCluster} from './rewind.js';
 
 // live is the cluster as it is now, even while the page is paused.
 export const live = watchCluster(scheduleRender);

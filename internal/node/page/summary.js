@@ -7,7 +7,7 @@ import {
   capitalize,
   formatAge,
   formatCount,
-  formatDuration,
+  formatDowntime,
   formatTime,
   hour,
   isOrAre,
@@ -25,14 +25,14 @@ function describeFailoverTime(event) {
   if (event.unknownGaps) return ' after an unknown time';
   if (!event.gap) return '';
   if (longestGap(event) < 1) return ' immediately';
-  return ` within ${formatDuration(longestGap(event))}`;
+  return ` within ${formatDowntime(longestGap(event))}`;
 }
 
 // describeDowntime returns the end of a sentence about moves, such as ", down for at most 20 ms".
 function describeDowntime(event) {
   if (event.unknownGaps) return ', down for an unknown time';
   if (!event.gap) return '';
-  return `, down for ${longestGap(event) < 1 ? '' : 'at most '}${formatDuration(longestGap(event))}`;
+  return `, down for ${longestGap(event) < 1 ? '' : 'at most '}${formatDowntime(longestGap(event))}`;
 }
 
 // describeOutcome says what has become of the resources of a node, such as "7 resources failed over within 20 ms; 3 did
@@ -60,6 +60,10 @@ const describeFailover = event => describeOutcome(event, 'failed over', describe
 const describeHandoff = event => describeOutcome(event, 'handed off', describeDowntime(event));
 const describeFailure = event => (event.type === 'lost' ? 'was lost' : 'died');
 
+// describePut returns what a put has done to its resources, such as "retried".
+export const describePut = ({note}) =>
+  ({new: 'created', changed: 'updated', unchanged: 'put again without a change'})[note] ?? note;
+
 // describeEvent returns one sentence with the event's cause, the resources that it affected, and the longest gap.
 export function describeEvent(event) {
   const count = Object.values(event.outcome).reduce((sum, n) => sum + n);
@@ -75,12 +79,12 @@ export function describeEvent(event) {
       return [node, ` ${describeFailure(event)}${count ? `: ${describeFailover(event)}` : '. It held no resources'}.`];
     case 'etcd_outage':
       return [
-        event.until ? `etcd was unreachable for ${formatDuration(event.until - event.at)}` : 'etcd is unreachable',
+        event.until ? `etcd was unreachable for ${formatDowntime(event.until - event.at)}` : 'etcd is unreachable',
         count ? `: ${resources} stopped${describeRestarts(event)}.` : '.',
       ];
     case 'etcd_alarm':
       if (!event.until) return ['etcd rejects writes.'];
-      return [`etcd rejected writes for ${formatDuration(event.until - event.at)}.`];
+      return [`etcd rejected writes for ${formatDowntime(event.until - event.at)}.`];
     case 'left':
       return [node, count ? ` shut down gracefully: ${describeHandoff(event)}.` : ' shut down gracefully.'];
     case 'drained':
@@ -101,7 +105,7 @@ export function describeEvent(event) {
     case 'recovered':
       return [subject, ' recovered.'];
     case 'put':
-      return [subject, ` ${wasOrWere(count)} created or updated.`];
+      return [subject, ` ${wasOrWere(count)} ${describePut(event)}.`];
     case 'claimed':
       return [subject, ` ${wasOrWere(count)} claimed${downtime || ' for the first time'}.`];
     case 'freed':
@@ -192,18 +196,20 @@ function describeLastFailure() {
   const outage = history.findLast(isEtcdFailure);
   if (outage && (!failure || outage.at >= failure.at)) return [`At ${formatTime(outage.at)}, `, describeEvent(outage)];
   if (!failure) return null;
+  // At a past time, an age would be read as from now, and the outcome may lie in that time's future.
+  if (isRewound()) return [renderNodeLink(failure.node), ` ${describeFailure(failure)} at ${formatTime(failure.at)}.`];
   const rejoin = history.find(event => event.at > failure.at && event.node === failure.node && event.type === 'joined');
   return [
     renderNodeLink(failure.node),
     ` ${describeFailure(failure)} ${formatAge(now() - failure.at)}: `,
     failure.count ? `${describeFailover(failure)}. ` : 'it held no resources. ',
-    rejoin ? `It rejoined after ${formatDuration(rejoin.at - failure.at)}.` : 'It has not rejoined yet.',
+    rejoin ? `It rejoined at ${formatTime(rejoin.at)}.` : 'It has not rejoined yet.',
   ];
 }
 
 function describeQuietPeriod() {
   const began = state.cluster.historyBegan;
-  if (!began) return '';
+  if (!began || isRewound()) return '';
   if (began < now() - historyHours * hour) return `No node has failed in the last ${historyHours} hours.`;
   return `No node has failed since ${formatTime(began)}, when the history begins.`;
 }

@@ -14,6 +14,7 @@ import {
   formatCount,
   formatDuration,
   formatElapsed,
+  formatGap,
   minute,
   pluralize,
   replaceUnderscores,
@@ -192,8 +193,8 @@ function renderCells(node, resources, {height, matches}) {
 function renderCell(resource, isMatch) {
   const {id, from, weight} = resource;
   const tone = toneOf(resource);
-  const movedRecently = from && (resource.gap != null || resource.gap_unknown) && now() - resource.movedAt < recent;
-  const gap = resource.gap_unknown ? 'unknown' : formatDuration(resource.gap);
+  const gap = formatGap(resource);
+  const movedRecently = from && gap && now() - resource.movedAt < recent;
   const attributes = {
     class: `cell ${tone}${isMatch ? '' : ' dim'}`,
     href: resourceURL(resource),

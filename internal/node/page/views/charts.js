@@ -3,9 +3,9 @@
 import {describePhase, renderMarker, resourceURL} from '../components.js';
 import {el, select} from '../dom.js';
 import {formatCount, formatGap, formatTime, minute, second} from '../format.js';
-import {isDeparture, isEtcdFailure, isHealthChange, isNodeFailure, isUnplanned, listMoves} from '../model.js';
+import {isDeparture, isEtcdFailure, isNodeFailure, isUnplanned, listPlacements} from '../model.js';
 import {toneOf} from '../search.js';
-import {chartEnd, isRewound, state} from '../state.js';
+import {chartEnd, isRewound, now, state} from '../state.js';
 
 const maxLanes = 40;
 
@@ -358,12 +358,12 @@ function renderHover(chart, tallies) {
 // renderResourceChart returns the resource chart for the last minutes of history. If named is false, the lanes have no
 // names.
 export function renderResourceChart(resources, minutes, history, {named = true} = {}) {
-  const end = chartEnd();
+  const end = now();
   const begin = chartBegin(end, minutes);
   const axis = {begin, end, percent: time => Math.max(0, ((time - begin) / (end - begin)) * 100)};
   const narrow = innerWidth < 760;
   const moves = new Map(resources.map(resource => [resource.key, []]));
-  for (const move of listMoves(history.filter(event => !isHealthChange(event)))) moves.get(move.key)?.push(move);
+  for (const move of listPlacements(history, state.frozenAt || Infinity)) moves.get(move.key)?.push(move);
   const lanes = resources.map(resource => {
     const link = {href: resourceURL(resource), class: 'id', title: resource.key};
     return el(
@@ -387,7 +387,7 @@ export function renderResourceChart(resources, minutes, history, {named = true} 
       'div',
       {class: 'row soft', 'aria-hidden': 'true'},
       named && el('span'),
-      el('div', {class: 'track'}, ticks, el('span', {class: 'hour last'}, 'now')),
+      el('div', {class: 'track'}, ticks, el('span', {class: 'hour last'}, state.frozenAt ? formatTime(end) : 'now')),
     ),
   );
 }
@@ -400,12 +400,12 @@ function renderResourceLane(resource, moves, {begin, end, percent}) {
     const [left, right] = [percent(move.at), percent(until)];
     const hasGap = move.at > begin && move.gap != null;
     const unplanned = isUnplanned(move.event);
-    const label = right - left > 8 && [hasGap && unplanned && el('b', {}, formatGap(move.gap, move.event), ' gap, '), move.to];
+    const label = right - left > 8 && [hasGap && unplanned && el('b', {}, formatGap(move), ' gap, '), move.to];
     const shade = state.cluster.nodes.findIndex(node => node.id === move.to) % 3;
     const segment = el('span', {class: 'seg n' + shade, style: place(left, right)}, label);
     if (!hasGap) return segment;
     const route = `${move.from ?? 'no node'} to ${move.to}`;
-    const title = `${route} at ${formatTime(move.at)}: down for ${formatGap(move.gap, move.event)}`;
+    const title = `${route} at ${formatTime(move.at)}: down for ${formatGap(move)}`;
     return [segment, el('i', {class: 'cut' + (unplanned ? ' bad' : ''), style: {left: left + '%'}, title})];
   });
   const reason = `${describePhase(resource)}: ${resource.detail ?? resource.reason}`;

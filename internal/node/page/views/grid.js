@@ -2,7 +2,7 @@
 // size, so that their heights can be compared.
 import {describePhase, resourceURL, searchURL} from '../components.js';
 import {el, select} from '../dom.js';
-import {formatAge, formatDuration, pluralize} from '../format.js';
+import {formatAge, formatGap, pluralize} from '../format.js';
 import {countResources, listResources} from '../model.js';
 import {compareSeverity, compileQuery, isAlarming, toneLabels, toneOf} from '../search.js';
 import {now, state} from '../state.js';
@@ -153,8 +153,8 @@ function describeCell(cell) {
   let detail = '';
   if (first.error) {
     detail = `: ${first.error}`;
-  } else if (first.gap != null && first.from) {
-    detail = `, moved from ${first.from} ${formatAge(now() - first.movedAt)}, down for at most ${formatDuration(first.gap)}`;
+  } else if (first.from && formatGap(first)) {
+    detail = `, moved from ${first.from} ${formatAge(now() - first.movedAt)}, gap ${formatGap(first)}`;
   }
   return [el('b', {}, name), ` ${describePhase(first)}`, detail];
 }

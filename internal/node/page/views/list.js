@@ -94,7 +94,7 @@ function renderRow(resource, reason) {
     el('th', {scope: 'row'}, renderResourceLink(resource.key)),
     el('td', {}, renderMarker(toneOf(resource)), describePhase(resource)),
     el('td', {}, resource.holder ? renderNodeLink(resource.holder) : '–'),
-    el('td', {}, formatDuration((outdatedSince() || now()) - resource.since)),
+    el('td', {}, resource.since > 0 && formatDuration((outdatedSince() || now()) - resource.since)),
     el('td', {class: 'soft'}, reason),
   );
 }

@@ -16,7 +16,7 @@ import {
   viewURL,
 } from '../components.js';
 import {el} from '../dom.js';
-import {formatCount, formatDuration, formatTime, isOrAre, pluralize} from '../format.js';
+import {formatCount, formatDowntime, formatDuration, formatGap, formatTime, isOrAre, pluralize} from '../format.js';
 import {computeShare, findNode, isUnplanned, longestGap} from '../model.js';
 import {compareSeverity, isUnassigned, toneOf} from '../search.js';
 import {isRewound, now, state} from '../state.js';
@@ -124,7 +124,7 @@ function renderDrain(node) {
       : renderNote(
           'Each resource stops here before it starts on another node. ',
           'Resources that no other node can take keep running here.',
-          event?.gap && ` Longest downtime so far: ${formatDuration(longestGap(event))}.`,
+          event?.gap && ` Longest downtime so far: ${formatDowntime(longestGap(event))}.`,
         ),
   );
 }
@@ -143,14 +143,15 @@ function renderResources(node) {
 }
 
 function renderRow(resource) {
-  const {key, movedAt, from, gap} = resource;
+  const {key, movedAt, from} = resource;
+  const gap = formatGap(resource);
   return el(
     'tr',
     {'data-key': key},
     el('th', {scope: 'row'}, renderResourceLink(key)),
     el('td', {}, renderMarker(toneOf(resource)), describePhase(resource)),
     el('td', {}, movedAt ? formatDuration(now() - movedAt) : ''),
-    el('td', {}, from, from && gap ? `, gap ${formatDuration(gap)}` : ''),
+    el('td', {}, from, from && gap ? `, gap ${gap}` : ''),
   );
 }
 

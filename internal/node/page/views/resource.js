@@ -27,9 +27,10 @@ import {
   replaceUnderscores,
   second,
 } from '../format.js';
-import {isHealthChange, isUnplanned, listMoves, parseHistory, parseResource} from '../model.js';
+import {isUnplanned, listPlacements, parseHistory, parseResource} from '../model.js';
 import {toneOf} from '../search.js';
-import {live, now, outdatedSince, state} from '../state.js';
+import {isRewound, live, now, outdatedSince, state} from '../state.js';
+import {describePut} from '../summary.js';
 import * as tail from '../tail.js';
 import {renderResourceChart} from './charts.js';
 import {renderDeliveries} from './deliveries.js';
@@ -53,7 +54,7 @@ export function renderResource(kind, id) {
     'div',
     {class: 'page'},
     renderTitle(resource),
-    resource.error && renderError(resource, details.value?.status),
+    resource.error && renderError(resource, !isRewound() && details.value?.status),
     resource.phase === 'unknown' && resource.detail && renderNote(capitalize(resource.detail), '.'),
     el(
       'div',
@@ -63,7 +64,7 @@ export function renderResource(kind, id) {
         {},
         isLive && resource.kind === 'webhook' && renderDeliveries(resource, path),
         isLive && renderMessages(resource),
-        renderPlacement(resource, explanation),
+        !isRewound() && renderPlacement(resource, explanation),
         renderSection('Holder history', history.value ? renderHolders(resource, events) : renderLoading(history)),
       ),
       el(
@@ -71,7 +72,7 @@ export function renderResource(kind, id) {
         {},
         isLive && resource.holder && renderRate(resource),
         renderSection('Recent errors', history.value ? renderRecentErrors(events) : renderLoading(history)),
-        renderSpec(details),
+        !isRewound() && renderSpec(details),
       ),
     ),
   );
@@ -115,7 +116,7 @@ function renderTitle(resource) {
       el('b', {}, describePhase(resource)),
       holder && [' on ', renderNodeLink(holder)],
       since ? ` for ${formatDuration((outdatedSince() || now()) - since)}` : '',
-      holder && el('span', {class: 'soft'}, `, epoch ${resource.epoch}`),
+      holder && resource.epoch && el('span', {class: 'soft'}, `, epoch ${resource.epoch}`),
     ),
     !state.frozenAt && el('div', {class: 'acts'}, renderOperations(resource)),
   );
@@ -140,7 +141,7 @@ function renderError(resource, status) {
     {class: 'ail ' + toneOf(resource)},
     el('p', {}, capitalize(resource.error)),
     status && renderAttempts(status),
-    renderRemedy(resource),
+    !isRewound() && renderRemedy(resource),
   );
 }
 
@@ -193,7 +194,7 @@ function renderCandidate(node, target) {
 // the move's event and the period's end, which is null for the current holder.
 function listHolds(events) {
   const holds = [];
-  for (const move of listMoves(events.filter(event => !isHealthChange(event)))) {
+  for (const move of listPlacements(events, state.frozenAt || Infinity)) {
     if (holds.length) holds.at(-1).end ??= move.stoppedAt;
     if (move.to) holds.push({...move, end: null});
   }
@@ -209,8 +210,10 @@ function renderHolders(resource, events) {
   ];
 }
 
-function renderHold({at, end, to, gap, gap_unknown, event}) {
+function renderHold(hold) {
+  const {at, end, to, event} = hold;
   let cause = event.node ? [renderNodeLink(event.node), ' ', event.type] : replaceUnderscores(event.type);
+  if (event.type === 'put') cause = describePut(event);
   if (event.type === 'began') cause = 'unknown: before the history begins';
   return el(
     'tr',
@@ -218,7 +221,7 @@ function renderHold({at, end, to, gap, gap_unknown, event}) {
     el('td', {}, renderTime(at)),
     el('th', {scope: 'row'}, renderNodeLink(to)),
     el('td', {}, formatDuration((end ?? now()) - at)),
-    el('td', {}, gap_unknown ? 'unknown' : gap != null && formatGap(gap, event)),
+    el('td', {}, formatGap(hold)),
     el('td', {}, cause),
   );
 }

@@ -66,7 +66,8 @@ function renderMatchingResources() {
 
 function renderEvent(event) {
   const selected = event.id === state.selectedEvent;
-  const note = event.note && event.type !== 'balanced' && el('span', {class: 'soft'}, ' ', capitalize(event.note), '.');
+  const isInSentence = event.type === 'balanced' || event.type === 'put';
+  const note = event.note && !isInSentence && el('span', {class: 'soft'}, ' ', capitalize(event.note), '.');
   return el(
     'li',
     {class: isUnplanned(event) ? 'bad' : '', 'data-key': event.id, 'aria-current': selected && 'true'},
@@ -94,10 +95,9 @@ function renderMoves(event) {
   const isPartial = event.moves.length < event.count;
   const complete = isPartial && readCached(live, `v1/history/${event.id}?limit=5000`, 1e9, event.count).value;
   const moves = (complete ? parseEvent(complete) : event).moves.toSorted((a, b) => b.gap - a.gap);
-  const renderGap = ({gap, gap_unknown}) => {
-    if (gap_unknown) return 'unknown';
-    const width = (gap / (longestGap(event) || 1)) * 90 + 'px';
-    return gap != null && [el('i', {class: 'bar', style: {width}}), formatGap(gap, event)];
+  const renderGap = move => {
+    const width = (move.gap / (longestGap(event) || 1)) * 90 + 'px';
+    return [move.gap != null && el('i', {class: 'bar', style: {width}}), formatGap(move)];
   };
   const rows = moves
     .slice(0, maxMoves)
