@@ -71,8 +71,8 @@ func (s *nodeFixture) commit(ops ...cluster.Op) int64 {
 	return answer.Rev
 }
 
-// hold runs a webhook to a receiver until the test ends.
-func (s *nodeFixture) hold(r *receiver, more string, past *cluster.Condition) {
+// hold runs a webhook to a receiver until stop is called, or the test ends.
+func (s *nodeFixture) hold(r *receiver, more string, past *cluster.Condition) (stop func()) {
 	s.t.Helper()
 	_, port, _ := strings.Cut(strings.TrimPrefix(r.URL, "http://"), ":")
 	spec := fmt.Sprintf(`{"url": %q, "topics": ["t"], "start": "oldest", "network": {"allow_http": true, "ports": [%s]}%s}`, r.URL, port, more)
@@ -88,7 +88,9 @@ func (s *nodeFixture) hold(r *receiver, more string, past *cluster.Condition) {
 			s.t.Errorf("run: %v", err)
 		}
 	})
-	s.t.Cleanup(func() { cancel(); running.Wait() })
+	stop = func() { cancel(); running.Wait() }
+	s.t.Cleanup(stop)
+	return stop
 }
 
 // awaitState waits until the webhook reports a state, and returns that condition.
@@ -554,5 +556,22 @@ func TestIgnoredAttributesAreRecorded(t *testing.T) {
 	r.awaitSettled("w", 0)
 	if _, c := r.ledger("w"); len(c.Aside) != 1 || c.Aside[0].Name() != "t/"+eventID(0) || c.Aside[0].Reason == "" || rec.counts()[eventID(0)] != 1 {
 		t.Errorf("on record is %+v; came %v", c, rec.counts())
+	}
+}
+
+// A webhook whose receiver has answered with an error is failing on its next holder too, before that has tried.
+func TestFailureOutlastsAMove(t *testing.T) {
+	s := newNodeFixture(t)
+	r := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
+	s.publish(0, 1)
+	stop := s.hold(r, `, "retry": {"schedule": ["1h"]}`, nil)
+	s.awaitState(stateFailing)
+	stop()
+	for len(s.conditions) > 0 {
+		<-s.conditions
+	}
+	s.hold(r, `, "retry": {"schedule": ["1h"]}`, nil)
+	if c := <-s.conditions; c.State != stateFailing || !strings.Contains(fmt.Sprint(c.Err), "503") {
+		t.Errorf("the next holder reports %s: %v; want failing, with the receiver's answer", c.State, c.Err)
 	}
 }

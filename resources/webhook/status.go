@@ -120,7 +120,7 @@ func (s *statusReporter) report(stalled error, hostDelayed bool, outage stall.Er
 			"so they get rarer, down to one an hour; once the receiver works, run: drm retry %s", l.lastErr, s.claim.Key)}
 	case l.pacer.isOpen():
 		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: the breaker is open: %w", l.lastErr)}
-	case l.pacer.failures > 0:
+	case l.pacer.failures > 0, !l.pacer.failingSince.IsZero() && l.lastErr != nil: // the latter under an earlier holder
 		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: no event was accepted since %s: %w", l.pacer.failingSince.UTC().Format(time.RFC3339), l.lastErr)}
 	case hostDelayed:
 		c = cluster.Condition{State: stateReady, Err: errHostLimit}
