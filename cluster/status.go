@@ -509,17 +509,17 @@ func truncateError(err error) string {
 	return strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
 }
 
-// mustWriteNow reports whether s differs from last in its node, its tried nodes, its rejected spec, or in whether its
-// runner is stuck. Such a change bypasses the write interval.
+// mustWriteNow reports whether s differs from last in its node, its tried nodes, its spec, or in whether its runner is
+// stuck. Such a change bypasses the write interval. The next holder would ignore a status for an earlier spec.
 func (s *Status) mustWriteNow(last *Status) bool {
-	return s.Node != last.Node || !slices.Equal(s.Tried, last.Tried) || s.Rejected != last.Rejected ||
+	return s.Node != last.Node || !slices.Equal(s.Tried, last.Tried) || s.Rejected != last.Rejected || s.SpecRev != last.SpecRev ||
 		(s.State == stateStopping) != (last.State == stateStopping)
 }
 
 // sameAs reports whether s has the same content as last, ignoring times and the epoch.
 func (s *Status) sameAs(last *Status) bool {
 	return !s.mustWriteNow(last) && s.State == last.State && s.Error == last.Error && s.Warning == last.Warning &&
-		s.LastLine == last.LastLine && s.Attempts == last.Attempts && s.SpecRev == last.SpecRev
+		s.LastLine == last.LastLine && s.Attempts == last.Attempts
 }
 
 // clearStoredState deletes the status record and last valid spec of a hold that is about to be released, one key per

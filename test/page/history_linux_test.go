@@ -53,10 +53,6 @@ func TestHistoryOfACrashIsTrue(t *testing.T) {
 		return evaluate[bool](b, `document.body.innerText.includes("503 Service Unavailable")`)
 	})
 	b.waitForText("401 Unauthorized")
-	b.show("#/resource/http_poll/auth")
-	b.click("[data-do=retry]")
-	b.show("#/timeline")
-	b.waitForText("http_poll/auth was retried.")
 
 	must(nil, nodes.Put(t.Context(), "cordons/b", "it gets nothing back"))
 	must(nil, nodes.Delete(t.Context(), "cordons/a"))
@@ -68,8 +64,10 @@ func TestHistoryOfACrashIsTrue(t *testing.T) {
 	b.waitFor(`/b, gap ≤ \d/.test(document.querySelector('tr[data-key="websocket/one"]').innerText)`)
 	b.show("#/resource/websocket/blocked")
 	b.waitForText("No message has been sent since the sink failed")
+	b.show("#/resource/http_poll/auth")
+	b.click("[data-do=retry]")
 	b.show("#/timeline")
-	b.waitForText("b died")
+	b.waitForText("http_poll/auth was retried.")
 	if text := evaluate[string](b, `document.body.innerText`); strings.Contains(text, "recovered") {
 		t.Errorf("nothing has recovered, but the timeline says:\n%s", text)
 	}

@@ -81,17 +81,23 @@ func TestDowntimeOmitsWhatWasBrokenBefore(t *testing.T) {
 	}
 }
 
-// A retry is no recovery, however long its attempt takes to fail.
+// A retry is no recovery, however long its attempt takes to fail. Nor is a failover that follows it.
 func TestRetryIsNoRecovery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		r.put("r1", `{"back off":1}`)
-		a := r.start("a")
+		r.start("a")
+		b := r.start("b")
 		began := time.Now()
-		if _, err := cluster.Retry(t.Context(), r.memory.Client("operator").Commit, cluster.Key{Kind: "x", ID: "r1"}); err != nil {
-			t.Fatal(err)
+		r.pause = 1500 * time.Millisecond
+		for range 4 { // each write of a status doubles the time until the next
+			if _, err := cluster.Retry(t.Context(), r.memory.Client("operator").Commit, cluster.Key{Kind: "x", ID: "r1"}); err != nil {
+				t.Fatal(err)
+			}
+			r.settle()
 		}
-		r.settle()
-		r.expect(a, began, "put retried: r1 a")
+		r.pause = 2 * time.Minute
+		r.kill("a", fromItsSupervisor)
+		r.expect(b, began, "put retried: r1 a, r1 a, r1 a, r1 a", "died a it was killed: r1 a>b")
 	})
 }
