@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -115,12 +116,14 @@ func TestTailOfEachKind(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	w, receiver, redis := newPopulatedWorld(t, 1, 0, noExpiry), newReceiver(t), redistest.Start(t)
+	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"up": true}`) }))
+	t.Cleanup(provider.Close)
 	for resource, c := range map[string]struct {
 		spec, want string
 		send       func()
 	}{
 		"webhook/shop": {fmt.Sprintf(`{"url":%q,"topics":["t"],"start":"oldest"}`, receiver.URL), `"subject":"e1","data":"42"`, func() { w.must(w.Put(w.ctx, "topics/t/e1", "42")) }},
-		"http_poll/up": {fmt.Sprintf(`{"url":"http://%s/v1/locks","emit":"always","interval":"1s"}`, w.node(0).Address), `"data":"\{`, func() {}},
+		"http_poll/up": {fmt.Sprintf(`{"url":%q,"emit":"always","interval":"1s"}`, provider.URL), `"data":"\{`, func() {}},
 		"redis/jobs":   {fmt.Sprintf(`{"url":%q,"mode":"list","list":{"key":"jobs"}}`, redis.URL()), `"subject":"jobs","data_base64":"/w=="`, func() { redis.Do("LPUSH", "jobs", "\xff") }},
 	} {
 		w.expectDrm(0, "is put", "put", resource, c.spec)
