@@ -195,9 +195,8 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 	h.retried = h.retried || (restart || h.refused.state == stateQuarantined) && sameWork(h.spec, spec)
 	h.specChanged = h.specChanged || h.run != nil && (restart || !sameWork(h.spec, spec))
 	h.spec, h.specRev = spec, rev
-	past := h.retry.lastCondition
-	h.refused, h.retry = refusal{}, &emptyRetryState
-	h.keepErrorOverRetry(past)
+	h.refused = refusal{}
+	h.resetRetry()
 	h.warning = err
 }
 

@@ -336,15 +336,13 @@ func (l *Loop) onRunReturned(r *run, now Instant) {
 		e.Err = r.err
 	}
 	l.emit(e)
-	if h.retry.lastCondition != nil {
+	if h.retry.lastCondition != nil && !h.retried {
 		h.mutableRetry().lastCondition = nil
 	}
 	if c := r.condition.Load(); c != nil { // a run that has reported nothing has received nothing
 		h.complete = c.Complete
 		if c.Err != nil && !errors.Is(cause, ErrChanged) {
 			h.mutableRetry().lastCondition = c
-		} else {
-			h.keepErrorOverRetry(c)
 		}
 	}
 	if cause == nil && !h.specChanged { // with specChanged, the outcome belongs to an older spec

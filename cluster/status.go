@@ -42,6 +42,7 @@ type retryState struct {
 	delay             time.Duration // specified by err, and the basis of retryAt; 0: the usual backoff
 	crashed           []string      // if err is a crash, the versions to which it and retryAt apply; see build.Identify
 	lastCondition     *Condition    // of the previous run, if it had an error
+	retriedErr        error         // the error that resetRetry has passed on
 	inheritedAttempts int           // failed attempts of earlier holders
 	since             time.Time
 	healthySince      Instant  // since when the resource has been healthy; 0: it isn't
@@ -202,11 +203,13 @@ func (t *retryState) forgetFailures() {
 	t.failures, t.err, t.delay = 0, nil, 0
 }
 
-// keepErrorOverRetry passes the failed attempt c on to the run that an operator's retry starts, without its backoff. A
-// retry cures nothing by itself, so that run shows the error until an attempt has worked. c may be nil.
-func (h *hold) keepErrorOverRetry(c *Condition) {
-	if h.retried && c != nil && c.Err != nil && c.Attempts > 0 {
-		h.mutableRetry().lastCondition = &Condition{State: c.State, Err: c.Err, Attempts: 1}
+// resetRetry forgets the hold's failures, because its spec was put. An operator's retry cures nothing by itself, so the
+// error of a runner's own attempts is passed on to the next run, which shows it until an attempt has worked.
+func (h *hold) resetRetry() {
+	c, t := h.condition(), h.retry
+	h.retry = &emptyRetryState
+	if h.retried && c.Err != nil && t.failures == 0 && (c.Attempts > 0 || errors.Is(c.Err, t.retriedErr)) {
+		h.retry = &retryState{lastCondition: &Condition{State: c.State, Err: c.Err}, retriedErr: c.Err}
 	}
 }
 

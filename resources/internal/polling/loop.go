@@ -71,7 +71,7 @@ func (s *Set) Loop(ctx context.Context, spec *Spec, c cluster.Claim, last Last, 
 		l.triggers.notBefore = l.nextPollAt
 	}
 	switch {
-	case l.isStreaming() && (c.Past == nil || c.Past.Attempts == 0):
+	case l.isStreaming() && (c.Past == nil || c.Past.Attempts == 0 && control.IsOpen(c.Past.State)):
 		l.condition.State = control.StateConnecting
 	case c.Past != nil:
 		l.condition = *c.Past

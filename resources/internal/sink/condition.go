@@ -29,7 +29,7 @@ func (b *Buffer[T]) MaxWait() time.Duration {
 func (b *Buffer[T]) inheritError(past *cluster.Condition) {
 	switch {
 	case past == nil:
-	case past.Attempts > 0:
+	case past.Attempts > 0 || !control.IsOpen(past.State):
 		b.connCondition.Err, b.connCondition.Attempts = past.Err, past.Attempts
 	case past.State == control.StateSinkBlocked:
 		b.pastErr = fmt.Errorf("no message has been sent since the sink failed: %w", past.Err)
