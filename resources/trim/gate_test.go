@@ -54,10 +54,10 @@ func (r *rig) newGate(most int, rev int64) (g *Gate, asked *atomic.Int32) {
 // awaitRevision waits until a Gate's log has reached a revision.
 func (r *rig) awaitRevision(g *Gate, rev int64) {
 	r.t.Helper()
-	_, err := g.log.Get(r.ctx, events.Event{Topic: "none", ID: "none", At: events.Position{Rev: rev}}.Ref())
-	if !strings.Contains(err.Error(), eventlog.ErrGone.Error()) {
-		r.t.Fatal(err)
-	}
+	wait.UntilState(r.t, "the log has reached the revision", func() (bool, string) { // Get gives up on 450,000 events
+		_, err := g.log.Get(r.ctx, events.Event{Topic: "none", ID: "none", At: events.Position{Rev: rev}}.Ref())
+		return strings.Contains(err.Error(), eventlog.ErrGone.Error()), err.Error()
+	})
 }
 
 // awaitFull waits until the Gate reports a topic as full, or as not full.
