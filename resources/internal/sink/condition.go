@@ -32,7 +32,7 @@ func (b *Buffer[T]) inheritError(past *cluster.Condition) {
 	case past.Attempts > 0 || !control.IsOpen(past.State):
 		b.connCondition.Err, b.connCondition.Attempts = past.Err, past.Attempts
 	case past.State == control.StateSinkBlocked:
-		b.pastErr = fmt.Errorf("no message has been sent since the sink failed: %w", past.Err)
+		b.pastErr = errors.New("no message has been sent since the sink failed: " + past.Err.Error()) // without its stall.Error
 		limit.AfterFunc(b.held, stall.SilenceProof, func() {
 			b.mu.Lock()
 			defer b.mu.Unlock()

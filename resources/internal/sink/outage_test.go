@@ -144,13 +144,13 @@ func TestSinkErrorOutlastsAMove(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			v := &gatedStdout{dropped: map[string]int{}}
 			set := NewSet(Options{Receive: func(context.Context, Message) error { return test.result }})
-			past := &cluster.Condition{State: control.StateSinkBlocked, Err: errors.New("503")}
+			past := &cluster.Condition{State: control.StateSinkBlocked, Err: &stall.Error{Err: errors.New("503"), Retry: func() {}}}
 			v.buffer.Open(set, readSpec(t, `{"type": "receive"}`), &BufferSpec{}, cluster.Claim{Held: t.Context(), Past: past}, v)
 			defer v.buffer.Close(nil)
 			for _, state := range []string{control.StateConnecting, control.StateConnected} {
 				v.buffer.Show(cluster.Condition{State: state})
-				if err := v.readErrorAfter(10 * time.Second); !errors.Is(err, past.Err) {
-					t.Errorf("%s: the error is %v while it is %s, want that of the previous run", name, err, state)
+				if err := v.readErrorAfter(10 * time.Second); !strings.HasSuffix(fmt.Sprint(err), "503") || stall.Find(err).Retry != nil {
+					t.Errorf("%s: the error is %v while it is %s, want the text of the previous one", name, err, state)
 				}
 			}
 			if test.pushes {
