@@ -48,22 +48,27 @@ func TestHistoryOfACrashIsTrue(t *testing.T) {
 	must(nil, err)
 
 	b := openTab(t, "http://"+a.Address+"/#/timeline", 1440, 900, "light")
-	wait.Until(t, "the sink has refused a message", func() bool {
-		feed.Send(`{"n": 1}`) // to the feed, once it has connected
-		return evaluate[bool](b, `document.body.innerText.includes("503 Service Unavailable")`)
-	})
+	sendUntil := func(text string) { // the feed gets only what is sent once it has connected
+		t.Helper()
+		wait.Until(t, "the page shows "+text, func() bool {
+			feed.Send(`{"n": 1}`)
+			return strings.Contains(evaluate[string](b, `document.body.innerText`), text)
+		})
+	}
+	sendUntil("503 Service Unavailable")
 	b.waitForText("401 Unauthorized")
 
 	must(nil, nodes.Put(t.Context(), "cordons/b", "it gets nothing back"))
 	must(nil, nodes.Delete(t.Context(), "cordons/a"))
 	holder.KillBoth()
 	must(nodes.Start(t.Context(), "b"))
+	b.show("#/resource/websocket/blocked")
+	b.waitForText("No message has been sent since the sink failed")
+	sendUntil("sink blocked")
 	b.show("#/board")
 	b.waitFor(`/from b, gap ≤ \d/.test(document.querySelector('.cell[data-key="websocket/one"]').innerText)`)
 	b.show("#/node/a")
 	b.waitFor(`/b, gap ≤ \d/.test(document.querySelector('tr[data-key="websocket/one"]').innerText)`)
-	b.show("#/resource/websocket/blocked")
-	b.waitForText("No message has been sent since the sink failed")
 	b.show("#/resource/http_poll/auth")
 	b.click("[data-do=retry]")
 	b.show("#/timeline")
