@@ -10,6 +10,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/paging"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
@@ -29,12 +30,8 @@ type desiredSet struct {
 	entries        int
 	invalidIDs     []problem // the first maxInvalidIDs entries without a usable id
 	moreInvalidIDs int       // the number of further such entries
-	hasMissingID   bool      // an entry has no id, so it could stand for any resource
-
-	pages      int
-	size       int64  // an estimate of the memory, in bytes
-	order      digest // of the ids, as they were listed
-	hasOverlap bool   // two pages have the same entry
+	size           int64     // an estimate of the memory, in bytes
+	paging.Listing
 }
 
 const (
@@ -44,7 +41,7 @@ const (
 
 // addPage adds the entries of the next page.
 func (d *desiredSet) addPage(s *spec, entries []any) {
-	d.pages++
+	d.Pages++
 	for _, entry := range entries {
 		raw, _ := scan.EncodeJSON(entry) // after an error it is empty, and so an entry without an id
 		d.add(s, raw)
@@ -56,7 +53,7 @@ func (d *desiredSet) addPage(s *spec, entries []any) {
 func (d *desiredSet) add(s *spec, entry json.RawMessage) {
 	d.entries++
 	id, spec, err := s.parseEntry(entry)
-	d.hasMissingID = d.hasMissingID || id == ""
+	d.HasMissingID = d.HasMissingID || id == ""
 	if idErr := cluster.CheckID(id); idErr != nil {
 		if len(d.invalidIDs) == maxInvalidIDs {
 			d.moreInvalidIDs++
@@ -66,13 +63,14 @@ func (d *desiredSet) add(s *spec, entry json.RawMessage) {
 		return
 	}
 	k := cluster.Key{Kind: s.Kind, ID: id}
-	desired := desiredSpec{spec: spec, err: err, page: d.pages, entrySum: digestOf(entry)}
+	desired := desiredSpec{spec: spec, err: err, page: d.Pages, entrySum: digestOf(entry)}
 	before, twice := d.specs[k]
 	if twice && (err != nil || before.err != nil || !control.IsSameSpec(s.Kind, before.spec, spec, nil)) {
 		desired.spec, desired.err = nil, errors.New("the id is listed twice, with different specs")
 	}
-	d.hasOverlap = d.hasOverlap || twice && before.page != d.pages && before.entrySum == desired.entrySum
-	d.order, d.size = digestOf(append(d.order[:], id...)), d.size+int64(entryOverhead+len(id)+len(spec))
+	d.HasOverlap = d.HasOverlap || twice && before.page != d.Pages && before.entrySum == desired.entrySum
+	d.AddID(id)
+	d.size += int64(entryOverhead + len(id) + len(spec))
 	d.specs[k] = desired
 }
 

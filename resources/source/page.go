@@ -110,19 +110,3 @@ func (s *spec) evaluateNext(p *page) (next any, err error) {
 	}
 	return next, err
 }
-
-// checkLastPage returns an error if the page with which the spec ends the list names another. Some servers always do,
-// so an empty page after others is the end. A spec whose pagination.next is just false wants only the first page.
-func (s *spec) checkLastPage(p *page) error {
-	const onlyFirst = `(or {"type": "link", "next": "false"} for the first page only)`
-	if p.env.Page > 1 && len(p.env.Items) == 0 || s.Pagination.Next.String() == "false" {
-		return nil
-	}
-	if paging.HasNextLink(p.answer) {
-		return fmt.Errorf(`the Link header of page %d names a next page; set pagination to {"type": "link"} %s`, p.env.Page, onlyFirst)
-	}
-	if member := paging.FindNextMember(p.env.Data, p.env.Page); member != "" {
-		return fmt.Errorf("%.100s of page %d announces a next page; set pagination to follow it %s", member, p.env.Page, onlyFirst)
-	}
-	return nil
-}

@@ -43,28 +43,28 @@ func (rc *reconciler) readList(began time.Time, mayRepeat bool) (list *pass, err
 		list = &pass{desired: desiredSet{specs: map[cluster.Key]desiredSpec{}}}
 		list.pager, err = rc.spec.requests.Begin("", began, rc.hidden)
 	}
-	pagesBefore, entriesBefore, more := list.desired.pages, len(list.desired.specs), true
-	for list.unread = nil; more && err == nil && list.desired.pages-pagesBefore < cmp.Or(rc.spec.Pagination.MaxPages, pagesPerPoll); {
+	pagesBefore, entriesBefore, more := list.desired.Pages, len(list.desired.specs), true
+	for list.unread = nil; more && err == nil && list.desired.Pages-pagesBefore < cmp.Or(rc.spec.Pagination.MaxPages, pagesPerPoll); {
 		more, err = rc.readPage(list, mayRepeat && rc.spec.Pagination.Type == paging.None)
 	}
 	switch {
 	case !more, err != nil:
 	case len(list.desired.specs) > entriesBefore:
-		list.unread, rc.interrupted = fmt.Errorf("there are more than %d pages; the next poll continues", list.desired.pages), list
+		list.unread, rc.interrupted = fmt.Errorf("there are more than %d pages; the next poll continues", list.desired.Pages), list
 	default: // or no poll would return to the first page
-		list.unread = fmt.Errorf("the %d pages up to page %d have no new entry; check pagination", pagesPerPoll, list.desired.pages)
+		list.unread = fmt.Errorf("the %d pages up to page %d have no new entry; check pagination", pagesPerPoll, list.desired.Pages)
 	}
-	if failure, ok := errors.AsType[*polling.Trouble](err); ok && list.desired.pages > 0 {
+	if failure, ok := errors.AsType[*polling.Trouble](err); ok && list.desired.Pages > 0 {
 		if failure.State != control.StateThrottled {
 			list.failures++
 		}
-		failure.Progressed = pagesBefore > 0 && list.desired.pages > pagesBefore
+		failure.Progressed = pagesBefore > 0 && list.desired.Pages > pagesBefore
 		failure.Err = fmt.Errorf("page %d: %w", list.pager.Number, failure.Err)
 		if list.failures < maxAttempts {
 			rc.interrupted = list
 		}
 	}
-	if err != nil || list.desired.pages == 0 {
+	if err != nil || list.desired.Pages == 0 {
 		return nil, err
 	}
 	return list, nil
@@ -124,7 +124,7 @@ func (l *pass) addPage(s *spec, a *polling.Answer, sum [sha256.Size]byte) (more 
 	case l.pager.StopReason != nil:
 		l.unread = fmt.Errorf("%w; check pagination", l.pager.StopReason)
 	case !more:
-		l.unread = s.checkLastPage(p)
+		l.unread = s.Pagination.CheckLastPage(current, p.env.Page)
 	case p.env.Page == s.Pagination.MaxPages:
 		l.unread = fmt.Errorf("there are more than %d pages; raise pagination.max_pages", p.env.Page)
 	case l.desired.size > maxSize:

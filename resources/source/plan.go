@@ -17,6 +17,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/resources/internal/paging"
 )
 
 const (
@@ -144,13 +145,12 @@ func (rc *reconciler) makePlan(list *pass, owner ownership) (*plan, error) {
 		planOnce(k, cluster.Record{})
 	}
 	if list.unread == nil {
-		p.limitRemovals(desired, owner, rc.spec.MaxRemoval)
-		rc.withholdRemovals(p, desired)
+		rc.withholdRemovals(p, desired.Listing, owner.countAtRefusal)
 	} else {
 		if p.remove, p.countAtRefusal = nil, owner.countAtRefusal; rc.interrupted == nil { // otherwise the pass may yet reach the end
-			rc.absences = absences{}
+			rc.removals.Reset()
 		}
-		p.problems = append(p.problems, problem{err: fmt.Errorf("the list is incomplete, so nothing is removed: %w", list.unread)})
+		p.problems = append(p.problems, problem{err: paging.ExplainUnread(list.unread)})
 	}
 	marks := make([]*cluster.Op, len(p.remove))
 	for i := range p.remove {
@@ -189,22 +189,18 @@ func (p *plan) addResource(k cluster.Key, listed desiredSpec, s control.Stored) 
 	}
 }
 
-// limitRemovals replaces the removals of the plan with a problem if the list can't be trusted with them.
-func (p *plan) limitRemovals(desired *desiredSet, owner ownership, maxRemoval float64) {
-	own := p.owned
-	if owner.countAtRefusal > 0 { // resources put since then must not make the refused removal look small
-		own = min(own, owner.countAtRefusal)
+// withholdRemovals takes the removals out of p that a complete list does not prove.
+func (rc *reconciler) withholdRemovals(p *plan, list paging.Listing, countAtRefusal int) {
+	edits, missing := make(map[cluster.Key]state.Edit, len(p.remove)), make([]cluster.Key, len(p.remove))
+	for i, edit := range p.remove {
+		edits[edit.Key], missing[i] = edit, edit.Key
 	}
-	var refusal error
-	switch n := len(p.remove); {
-	case n > 0 && desired.hasMissingID:
-		refusal = fmt.Errorf("%d resources of this source are no longer listed; they are kept while an entry has no id, because it could be any of them", n)
-	case control.ExceedsMaxRemoval(n, own, maxRemoval):
-		refusal = fmt.Errorf("%d resources of this source are no longer listed, which exceeds max_removal (%g) "+
-			"of its %d resources; they are kept. To remove them, raise max_removal", n, maxRemoval, own)
+	d := rc.removals.Decide(list, missing, p.owned, countAtRefusal)
+	p.remove, p.countAtRefusal, p.delaysRemoval = nil, d.KnownAtRefusal, p.delaysRemoval || d.IsDelayed
+	for _, k := range d.Gone {
+		p.remove = append(p.remove, edits[k])
 	}
-	if refusal != nil {
-		p.problems = append(p.problems, problem{err: refusal})
-		p.remove, p.countAtRefusal = nil, own
+	if d.Err != nil {
+		p.problems = append(p.problems, problem{err: d.Err})
 	}
 }

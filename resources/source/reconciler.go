@@ -15,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/paging"
 	"github.com/drm-cluster/drm/resources/internal/polling"
 	"github.com/drm-cluster/drm/resources/internal/sample"
 	"github.com/drm-cluster/drm/resources/internal/stream"
@@ -34,7 +35,7 @@ type reconciler struct {
 	memory  footprint.Reservation // for the current page
 
 	interrupted *pass // to be continued by the next poll, or nil
-	absences    absences
+	removals    paging.Removals[cluster.Key]
 
 	// The last list and the outcome of reconciling it. reconciledAt is zero if that was incomplete and must be repeated
 	// even for an unchanged list.
@@ -52,6 +53,7 @@ func (r *Runner) newReconciler(ctx context.Context, c cluster.Claim) (*reconcile
 	}
 	h := &reconciler{Runner: r, ctx: ctx, claim: c, spec: s, runState: r.o.Book.Page(c)}
 	h.claim.Spec, h.claim.Past = nil, nil // no longer needed
+	h.removals = paging.Removals[cluster.Key]{Max: s.MaxRemoval, PageType: s.Pagination.Type, Owner: "source", Noun: "resources"}
 	h.memory = footprint.NewReservation()
 	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
 	h.loop = r.o.Pulls.Loop(ctx, &s.Spec, c, polling.Last{}, &stream.Stream{Options: new(stream.Defaults()), Memory: &h.memory})

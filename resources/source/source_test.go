@@ -310,7 +310,7 @@ func TestAListOfSomethingElse(t *testing.T) {
 	}
 	w := new(desiredSet)
 	w.addPage(new(spec), p.env.Items)
-	if len(w.invalidIDs) != maxInvalidIDs || w.moreInvalidIDs != many-maxInvalidIDs || !w.hasMissingID {
+	if len(w.invalidIDs) != maxInvalidIDs || w.moreInvalidIDs != many-maxInvalidIDs || !w.HasMissingID {
 		t.Fatalf("read as %d and %d more", len(w.invalidIDs), w.moreInvalidIDs)
 	}
 	if after := held(); after > before+1<<20 {

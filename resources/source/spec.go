@@ -116,7 +116,7 @@ func (s *spec) check(kinds []string) error {
 		kind,
 		s.Control.Check(),
 		specs.WrongIf(s.Prefix != "" && cluster.CheckID(s.Prefix+"x") != nil, "prefix", "is not valid in an id; use letters, digits and . _ - ~ : @ + ="),
-		specs.WrongIf(s.MaxRemoval < 0 || s.MaxRemoval > 1, "max_removal", "is out of range; it must be from 0 to 1"),
+		paging.CheckMaxRemoval(s.MaxRemoval),
 		specs.WrongIf(s.Format == formatLines && !s.Items.Empty(), "items", `is given, but format is "jsonl", where each line is an entry`),
 	)
 }

@@ -115,7 +115,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A source removes at most max_removal in one poll.", broken: "max_removal is ignored",
-		edits: []edit{{"resources/source/plan.go", "(n, own, maxRemoval)", "(n, own, 1)"}},
+		edits: []edit{{"resources/internal/paging/removals.go", "(n, known, r.Max)", "(n, known, 1)"}},
 		in:    "resources/source", test: "TestSourceRefusesMassRemoval", output: `there is`,
 	},
 	{
@@ -215,12 +215,12 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A source removes no entry that has moved to another page.", broken: "one pass proves an absence",
-		edits: []edit{{"resources/source/absence.go", "n >= minAbsences", "n >= 1"}},
+		edits: []edit{{"resources/internal/paging/removals.go", "count >= minAbsences", "count >= 1"}},
 		in:    "resources/source", test: "TestShiftedEntriesStay", output: `poll 1`,
 	},
 	{
 		rule: "A source removes nothing while a response names an unread page.", broken: "the spec alone decides where a list ends",
-		edits: []edit{{"resources/source/pass.go", "l.unread = s.checkLastPage(p)", ""}},
+		edits: []edit{{"resources/source/pass.go", "l.unread = s.Pagination.CheckLastPage(current, p.env.Page)", ""}},
 		in:    "resources/source", test: "TestUnreadPagesPreventRemovals", output: `there is c=1 d=1`,
 	},
 	{

@@ -2,6 +2,7 @@ package paging
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -21,6 +22,23 @@ var (
 // Such a member is at most maxEnvelopeDepth objects deep, as in data.shop.orders.pageInfo.hasNextPage. An object with
 // more than maxEnvelopeSize members is taken for the list itself.
 const maxEnvelopeDepth, maxEnvelopeSize = 5, 30
+
+// CheckLastPage returns an error if p, the page with the given number, names another although the spec ends the list
+// with it. Some servers always do, so an empty page after others is the end. A spec whose pagination.next is just false
+// wants only the first page.
+func (s *Spec[E]) CheckLastPage(p Page, number int) error {
+	const onlyFirst = `(or {"type": "link", "next": "false"} for the first page only)`
+	if number > 1 && p.Items == 0 || s.Next.String() == "false" {
+		return nil
+	}
+	if HasNextLink(p.Answer) {
+		return fmt.Errorf(`the Link header of page %d names a next page; set pagination to {"type": "link"} %s`, number, onlyFirst)
+	}
+	if member := FindNextMember(p.Data, number); member != "" {
+		return fmt.Errorf("%.100s of page %d announces a next page; set pagination to follow it %s", member, number, onlyFirst)
+	}
+	return nil
+}
 
 // HasNextLink reports whether the Link header of a response names a next page.
 func HasNextLink(a *polling.Answer) bool { return findNextLink(a.Header.Values("Link")) != "" }
