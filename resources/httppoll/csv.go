@@ -68,7 +68,7 @@ func (s *spec) readTable(body []byte, contentType string, g *guesses) (*table, e
 func (s *spec) limitTableSize() int64 {
 	maxBody := int64(max(s.MaxBody, polling.Defaults().MaxBody))
 	switch {
-	case s.Emit == emitItems: // only time is spent
+	case s.listsItems(): // only time is spent
 		return 64 * maxBody
 	case !s.Transform.Empty(): // the result is usually small
 		return 16 * maxBody

@@ -45,6 +45,7 @@ type delivery struct {
 	unflushedBytes int             // of their data
 	continues      bool            // an earlier poll has read the first pages
 	endsList       bool            // the queued messages are the last of a pass; see lastlist.go
+	staged         []stagedChange  // see diff.go
 	tally
 
 	// hasKey has the elements of keys[:indexed].
@@ -65,6 +66,7 @@ type tally struct {
 	seen      listing
 	partial   error    // why a poll was only partly successful
 	keys      []uint64 // of the items that listed counts, if the spec has no id
+	diff      diffPass
 }
 
 // resolveIDs returns the ids under which the items of p are delivered and remembered. Items that an earlier release has
@@ -89,13 +91,19 @@ func (d *delivery) queueItems(p *page, ids []string) error {
 			return nil
 		}
 		d.queueItem(p, item, ids[i], p.isNameless[i] || ids[i] != p.ids[i] || d.spec.expectsReturns())
-		if d.unflushed+len(d.refresh) >= batchSize || d.unflushedBytes >= batchBytes {
-			if err := d.flush(); err != nil {
-				return err
-			}
+		if err := d.flushIfFull(); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// flushIfFull flushes if a batch is complete.
+func (d *delivery) flushIfFull() error {
+	if d.unflushed+len(d.refresh) < batchSize && d.unflushedBytes < batchBytes {
+		return nil
+	}
+	return d.flush()
 }
 
 // queueItem queues an item of p unless it is known, and remembers that it is listed. mayReturn means that id can
@@ -251,6 +259,9 @@ func (d *delivery) flush() error {
 func (d *delivery) deliverAndRecord(rec record) error {
 	refresh := d.refresh
 	d.refresh, d.unflushed, d.unflushedBytes = nil, 0, 0
+	if err := d.queueStaged(); err != nil {
+		return err
+	}
 	if err := d.memory.AwaitSink(d.feed.Flush); err != nil {
 		return errors.Join(err, d.store.writeSettled(d.store.held, refresh))
 	}

@@ -23,6 +23,8 @@
 //     (format.go). Between polls, each remembered item takes 8 bytes.
 //   - No item that the last pass has listed is forgotten (dedupe.go). Without "id", all others are (lastlist.go).
 //   - A state that returns is a new change, and has a new message id (generation.go).
+//   - With emit "diff", a receiver that applies the messages in order ends with the server's list, whichever runs have
+//     crashed meanwhile (diff.go).
 //   - A poll that finds nothing new writes nothing, with four exceptions: the poll time if the interval is ten minutes
 //     or more, a server-requested delay of ten minutes or more, at most every ten minutes an ETag that changes while
 //     the content does not, and, once, the first sign that the list overlaps (listing.go).
@@ -55,6 +57,7 @@ import (
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/paging"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/polling"
 	"github.com/drm-cluster/drm/resources/internal/sink"
@@ -125,6 +128,7 @@ type poller struct {
 	store    *store
 	memory   footprint.Reservation // for the current page
 	lastBody hashedBody            // see isRepeat
+	removals paging.Removals[*entity]
 
 	interrupted *bookmark // where the next poll continues after a failed request, or nil
 	deferred    *bookmark // the same for the poll after it; see interruptPass
@@ -143,6 +147,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 		return nil, cluster.Permanent(err)
 	}
 	p := &poller{ctx: ctx, spec: s, store: &store{spec: s, runState: r.kind.Book.Page(c), held: c.Held}}
+	p.removals = paging.Removals[*entity]{Max: s.MaxRemoval, PageType: s.Pagination.Type, Owner: "poll", Noun: "entities"}
 	p.memory = footprint.NewReservation()
 	p.memory.Sink, p.memory.Host = nameSink(s, c.Spec)
 	p.store.sinkHash = shortHash(p.memory.Sink, s.Transform.String()+s.Filter.String())

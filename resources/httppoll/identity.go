@@ -80,7 +80,7 @@ func (s *spec) hashValue(v any) (string, error) {
 	if len(s.HashIgnore) == 0 {
 		return pipeline.HashValue(v), nil
 	}
-	return pipeline.HashWithout(v, ignoredMembers{s.HashIgnore, s.Format == formatXML || s.Format != formatJSON && s.Emit != emitItems})
+	return pipeline.HashWithout(v, ignoredMembers{s.HashIgnore, s.Format == formatXML || s.Format != formatJSON && !s.listsItems()})
 }
 
 // hashBody returns two hashes of a body: of its bytes, and of its parsed content, by which changes are detected.

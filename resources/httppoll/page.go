@@ -72,11 +72,13 @@ type page struct {
 	table    *table         // nil if the body is not CSV
 	guesses  guesses
 	fallback any      // an alternative interpretation of Data; see listXML
-	ids      []string // of Items; nil unless emit is "items"
+	ids      []string // of Items; nil unless spec.listsItems
 	repeated bool     // the last poll ended with this page
 
 	isNameless []bool // the element of ids is a hash
 	overlaps   bool   // items that an earlier page has too are the same ones, and no copies
+
+	entities []listedEntity // of Items; nil unless emit is "diff"
 
 	lacksList bool // "items" has found null, a scalar or {}
 }
@@ -110,7 +112,7 @@ func (s *spec) parsePage(a *polling.Answer, sum [sha256.Size]byte, w *paging.Pag
 	} else if err != nil {
 		p.Data = s.parseAnyBody(p.body)
 	}
-	switch listed := s.Emit == emitItems || !s.Items.Empty(); {
+	switch listed := s.listsItems() || !s.Items.Empty(); {
 	case p.blank, !listed && s.Format == formatJSON: // the default format accepts any body
 		err = nil
 	case s.Format != formatXML && s.Format != formatCSV && !utf8.Valid(p.body):
@@ -139,7 +141,7 @@ func (p *page) evaluate(x expr.Expression[pageEnv, any]) (any, error) {
 
 // needsParsedBody reports whether any field of the spec needs the body parsed.
 func (s *spec) needsParsedBody() bool {
-	return s.Emit == emitItems || !s.Items.Empty() || !s.ID.Empty() || !s.Filter.Empty() || !s.Transform.Empty() || !s.Cursor.Extract.Empty() ||
+	return s.listsItems() || !s.Items.Empty() || !s.ID.Empty() || !s.Filter.Empty() || !s.Transform.Empty() || !s.Cursor.Extract.Empty() ||
 		!s.Pagination.Next.Empty() || !s.Error.Empty() || len(s.HashIgnore) > 0
 }
 

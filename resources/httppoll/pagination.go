@@ -37,7 +37,7 @@ type bookmark struct {
 	tally       tally  // before the page
 }
 
-// fingerprint identifies a page by its first item, or by its body unless emit is "items".
+// fingerprint identifies a page by its first item, or by its body if the spec lists none.
 func (p *page) fingerprint() string {
 	if p.ids == nil {
 		return string(p.sum[:])
@@ -52,6 +52,9 @@ func (r *round) readPages() error {
 		return err
 	}
 	r.record.setRequest(r.spec, w.URL().String())
+	if r.out.store.entities.hasUnsettled() { // only a list lets that change be sent
+		r.record.Validators = polling.Validators{}
+	}
 	from, read := cmp.Or(r.poller.interrupted, r.record.bookmark), r.record.PagesRead
 	r.out.anchored = read == 0 || r.spec.Emit != emitItems
 	deferred := r.poller.deferred
@@ -140,6 +143,8 @@ func (r *round) fetchPage(w *paging.Pager) (*page, error) {
 		w.Token.Suspect(r.poller.ctx) // the body may say that the session has ended
 	} else if r.spec.Emit == emitItems {
 		err = r.out.identifyItems(p)
+	} else if r.spec.Emit == emitDiff {
+		err = r.out.identifyEntities(p)
 	}
 	if err != nil {
 		return nil, r.spec.wrapTrouble(a, err)
@@ -258,6 +263,9 @@ func (r *round) processPage(p *page, w *paging.Pager, mark *bookmark) (more bool
 	r.record.Cursor, r.record.progress, r.isComplete = w.Cursor, progress{}, true
 	if !p.blank || p.Page > 1 {
 		r.record.Hashes = countingVersion
+	}
+	if r.spec.Emit == emitDiff {
+		return false, r.removeUnlisted(p, more || w.StopReason != nil)
 	}
 	return false, nil
 }

@@ -84,6 +84,9 @@ func (r *round) finish() error {
 	} else if err := r.endList(); err != nil {
 		return err
 	}
+	if r.spec.Emit == emitDiff && r.out.partial != nil {
+		r.record.Validators = polling.Validators{} // a 304 would end the report, and the attempts
+	}
 	if r.requestedDelay >= polling.Long {
 		r.record.Until = r.out.startedAt.UTC().Truncate(time.Second).Add(r.requestedDelay)
 	}
@@ -127,6 +130,8 @@ func (r *round) queueContent(p *page) error {
 		r.out.store.leftovers.markListed(ids...)
 		r.compareListing(ids)
 		return r.out.queueItems(p, ids)
+	case r.spec.Emit == emitDiff:
+		return r.out.compareEntities(p)
 	case r.spec.Emit == emitChanged:
 		return r.queueChange(p)
 	case !p.repeated && !r.out.isExisting(p):

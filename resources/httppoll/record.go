@@ -25,6 +25,8 @@ type record struct {
 	Length  int          `json:"length,omitempty"` // see dedupeWindow.trackLength
 	Hashes  int          `json:"hashes,omitempty"` // see hashVersion and countingVersion
 
+	KnownAtRefusal int `json:"known_at_refusal,omitempty"` // see paging.Decision
+
 	// OwnFrom is the first segment of the dedupe window that has no keys of an earlier release; see legacy.go.
 	OwnFrom uint64 `json:"own_from,omitempty"`
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/notice"
@@ -23,6 +24,7 @@ const (
 	emitChanged = "changed" // the body, if it differs from the previous one
 	emitAlways  = "always"  // the body of every response
 	emitItems   = "items"   // each item once
+	emitDiff    = "diff"    // each item that was added, changed or removed; see diff.go
 )
 
 // spec is the spec of an http_poll resource. See defaults for omitted fields.
@@ -43,7 +45,7 @@ type spec struct {
 	// finds an error in a response with a success status
 	Error   expr.Expression[pageEnv, any] `json:"error"`
 	Control relink.Rules                  `json:"control"`
-	Emit    string                        `json:"emit" oneof:"changed always items"`
+	Emit    string                        `json:"emit" oneof:"changed always items diff"`
 	// returns the list of items; if empty, the body is the list
 	Items expr.Expression[pageEnv, any] `json:"items"`
 	// members of a body or item whose changes are ignored
@@ -53,6 +55,7 @@ type spec struct {
 	Cursor     cursorSpec           `json:"cursor"`
 	Sink       sink.Spec            `json:"sink"`
 
+	MaxRemoval   float64     `json:"max_removal"`   // the fraction of the entities that one poll may remove
 	SkipExisting bool        `json:"skip_existing"` // the first poll delivers nothing
 	EmitGaps     bool        `json:"emit_gaps"`
 	Notify       notice.Spec `json:"notify"`
@@ -91,6 +94,7 @@ func defaults() spec {
 		CSV:        csvSpec{SkipRows: detectHeader},
 		Emit:       emitChanged,
 		EmitGaps:   true,
+		MaxRemoval: control.DefaultMaxRemoval,
 		Dedupe:     dedupeSpec{Max: 10_000},
 		Pagination: paging.Spec[pageEnv]{Type: paging.None},
 	}
@@ -99,12 +103,28 @@ func defaults() spec {
 // readSpec decodes and validates a spec.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
-	return &s, specs.Decode(raw, &s, s.checkRequest, s.checkStream, s.Notify.Check, s.check)
+	return &s, specs.Decode(raw, &s, s.checkRequest, s.checkStream, s.Notify.Check, s.check, s.checkDiff)
+}
+
+// listsItems reports whether the messages are about the items of a list, and not about whole bodies.
+func (s *spec) listsItems() bool { return s.Emit == emitItems || s.Emit == emitDiff }
+
+// checkDiff validates the fields that emit "diff" needs or can't use.
+func (s *spec) checkDiff() error {
+	if s.Emit != emitDiff {
+		return specs.WrongIf(s.MaxRemoval != control.DefaultMaxRemoval, "max_removal", `is given, but emit is not "diff"`)
+	}
+	return errors.Join(
+		paging.CheckMaxRemoval(s.MaxRemoval),
+		specs.WrongIf(s.ID.Empty(), "id", `is missing; emit "diff" needs the key of an entity, such as "data.id"`),
+		specs.WrongIf(!s.Cursor.Extract.Empty(), "cursor", `is given, but emit "diff" needs the whole list in each poll; remove it, or set emit to "items"`),
+		specs.WrongIf(s.Dedupe != defaults().Dedupe, "dedupe", `is given, but emit "diff" remembers an entity for as long as it is listed; remove it`),
+	)
 }
 
 // check validates the sink and the combinations of fields.
 func (s *spec) check() error {
-	items, pages := s.Emit == emitItems, s.Pagination.Type
+	items, pages := s.listsItems(), s.Pagination.Type
 	return errors.Join(
 		s.Sink.Check(),
 		s.Control.Check(),
@@ -113,11 +133,11 @@ func (s *spec) check() error {
 		specs.WrongIf(s.SkipExisting && s.Emit == emitAlways && (s.Cursor.Extract.Empty() || pages != paging.None), "skip_existing",
 			`is given, but emit "always" cannot distinguish new data without a cursor, or with pagination; set emit to "items"`),
 		specs.WrongIf(s.ID.Uses("id"), "id", "uses the name id, which is its own result; write data.id for a member of the item"),
-		specs.WrongIf(!items && !s.ID.Empty() && !s.isStream(), "id", `is given, but emit is not "items"`),
+		specs.WrongIf(!items && !s.ID.Empty() && !s.isStream(), "id", `is given, but emit is not "items" or "diff"`),
 		specs.WrongIf(s.Emit == emitChanged && !s.Items.Empty() && !s.isStream(), "items",
-			`is given, but emit is "changed", which compares the whole body; set emit to "items"`),
+			`is given, but emit is "changed", which compares the whole body; set emit to "items" or "diff"`),
 		specs.WrongIf(s.Emit == emitChanged && pages != paging.None, "pagination.type",
-			`is given, but emit is "changed", which compares a single page; set emit to "items" or "always"`),
+			`is given, but emit is "changed", which compares a single page; set emit to "items", "diff" or "always"`),
 		specs.WrongIf(pages == paging.ByPage && s.Pagination.Next.Empty() && !items && s.Items.Empty(), "pagination.next",
 			`is missing, and so is items: one of them is needed to detect the last page`),
 		specs.WrongIf((s.Cursor.Param == "" && !s.requests.Uses("cursor")) != s.Cursor.Extract.Empty(), "cursor", "needs both param (or ${cursor} in url, query, headers or body) and extract, or neither"),

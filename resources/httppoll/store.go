@@ -40,7 +40,8 @@ type store struct {
 	earlier   *record // settled and not yet written, while record is not settled; usually nil
 
 	window    *dedupeWindow
-	disowned  *dedupeWindow   // of another account, until reportDiscarded
+	entities  entityTable
+	disowned  []state.Change  // the deletions of what another account has stored, until reportDiscarded
 	discarded string          // why load has given up the position, until reportDiscarded
 	unsettled []queuedItem    // added to window once they are settled
 	failed    map[uint64]bool // keys of the items whose failed expression this run has reported
@@ -83,6 +84,10 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 			if err := s.window.load(r); err != nil {
 				return err
 			}
+		case strings.HasPrefix(r.Name, entitiesDir) && s.spec.Emit == emitDiff:
+			if err := s.entities.load(r); err != nil {
+				return err
+			}
 		}
 	}
 	switch disowned, err := stamp.Disowns(s.held, book, c.Key, s.record.Account); {
@@ -90,8 +95,8 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 		return err
 	case disowned:
 		empty.Changes = s.record.Changes // it is part of message ids
-		s.disowned, s.window, s.record = s.window, newDedupeWindow(s.spec.Dedupe), empty
-		s.discarded = pipeline.OtherAccount
+		s.window, s.entities, s.record = newDedupeWindow(s.spec.Dedupe), entityTable{}, empty
+		s.disowned, s.discarded = listDeletions(records), pipeline.OtherAccount
 	case s.record.Account != stamp:
 		s.record.Account, s.unsaved = stamp, true
 	}
@@ -105,6 +110,10 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 		// response.
 		s.record.Spec, s.record.Last, s.record.Validators = rev, polling.Last{}, polling.Validators{}
 	}
+	s.entities.epoch = c.Epoch
+	if s.spec.Emit == emitDiff { // changes may have been sent since, and the list may have returned to that ETag
+		s.record.Validators = polling.Validators{}
+	}
 	if origin := s.spec.cursorOrigin(); s.record.Origin != origin {
 		if s.record.Cursor != "" && s.record.Cursor != s.spec.Cursor.Initial {
 			s.discarded, s.unsaved = "cursor.param, cursor.extract or cursor.initial was edited, so the cursor was discarded", false
@@ -114,18 +123,22 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 	return nil
 }
 
-// reportDiscarded queues the gap for a position that load has given up, and deletes the dedupe window of another
+// listDeletions returns the deletions of the remembered items and entities among records.
+func listDeletions(records []state.Record) (deletions []state.Change) {
+	for _, r := range records {
+		if strings.HasPrefix(r.Name, seenDir) || strings.HasPrefix(r.Name, entitiesDir) {
+			deletions = append(deletions, state.Change{Name: r.Name, Delete: true})
+		}
+	}
+	return deletions
+}
+
+// reportDiscarded queues the gap for a position that load has given up, and deletes the items of another
 // account. It is called when the server has answered, so that the gap covers everything before the new position, and a
 // spec that never works destroys nothing.
 func (s *store) reportDiscarded() error {
-	if s.disowned != nil {
-		var deletions []state.Change
-		for _, segment := range s.disowned.segments {
-			deletions = append(deletions, state.Change{Name: segment.key(), Delete: true})
-		}
-		if err := s.writeChanges(s.held, deletions); err != nil {
-			return err
-		}
+	if err := s.writeChanges(s.held, s.disowned); err != nil {
+		return err
 	}
 	if s.discarded != "" {
 		s.feed.EndGap(sink.Gap{Reason: s.discarded})
@@ -143,7 +156,8 @@ func (s *store) saveRecord(r record, refresh []uint64) error {
 	urgent := len(refresh)+len(s.unsettled) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Print != r.Print || old.Changes != r.Changes || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
 	urgent = urgent || old.Hashes != r.Hashes && s.spec.Emit == emitItems
 	urgent = urgent || old.Length != r.Length || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping || old.Listing.Interrupted != r.Listing.Interrupted
-	changed := old.Validators != r.Validators || old.responseState != r.responseState
+	urgent = urgent || old.KnownAtRefusal != r.KnownAtRefusal
+	changed := (old.Validators != r.Validators || old.responseState != r.responseState) && s.spec.Emit != emitDiff // see load
 	s.setRecord(r)
 	s.unsaved = s.unsaved || urgent || changed && time.Since(s.writtenAt) >= lazyWriteInterval
 	return s.writeSettled(s.held, refresh)
@@ -170,7 +184,8 @@ func (s *store) writeSettled(ctx context.Context, refresh []uint64) error {
 	if len(s.unsettled) == 0 {
 		s.unsettled = nil // thousands of resources wait for their next poll
 	}
-	changes := s.window.add(refresh, time.Now())
+	s.entities.settle(settled)
+	changes := append(s.window.add(refresh, time.Now()), s.entities.takeWrites()...)
 	changes = append(changes, s.leftovers.listChanges(s.backlog.listKeysAtRisk(settled), settled)...)
 	if s.backlog.sinkHasWorked && !s.isSinkStored {
 		changes, s.isSinkStored = append(changes, state.Change{Name: acceptedName, Value: []byte(s.sinkHash)}), true

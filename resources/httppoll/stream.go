@@ -46,6 +46,7 @@ func (s *spec) checkStreamFields() error {
 		specs.WrongIf(s.Pagination.Type != paging.None, "pagination", "has no effect on a stream"),
 		specs.WrongIf(s.Format == formatCSV, "format", `is "csv", which has no effect on a stream`),
 		specs.WrongIf(s.Charset != "", "charset", "has no effect on a stream"),
+		specs.WrongIf(s.Emit == emitDiff, "emit", `is "diff", which compares whole lists, and a stream has none`),
 		specs.WrongIf(s.SkipExisting, "skip_existing", "has no effect on a stream"),
 		specs.WrongIf(len(s.HashIgnore) > 0 && s.Emit != emitItems, "hash_ignore", `has no effect on a stream unless emit is "items"`),
 	)

@@ -276,7 +276,7 @@ func (s *spec) listXML(p *page) ([]any, error) {
 	}
 	found, err := p.evaluate(s.Items)
 	items := toList(found)
-	if len(items) == 1 && p.fallback != nil && s.Emit == emitItems {
+	if len(items) == 1 && p.fallback != nil && s.listsItems() {
 		p.Data, p.fallback = p.fallback, p.Data // first, last and len don't fail on an object, but give wrong results
 	}
 	return items, err
