@@ -18,7 +18,7 @@ func TestWhenAMoveMayRelyOnAResume(t *testing.T) {
 	} {
 		rs := &resumeState{
 			spec: &resumeSpec{MaxAge: cluster.Duration(time.Hour)}, inHandshake: true, settled: 1,
-			traits: map[string]trait{"at": {Moves: true}}, toStore: snapshot{values: map[string]any{"at": 1}, at: time.Now()},
+			traits: map[string]trait{"at": {Moves: true}}, toStore: checkpoint{values: map[string]any{"at": 1}, at: time.Now()},
 		}
 		change(rs)
 		if got, want := rs.canReplay(&spec{}), name == ""; got != want {

@@ -47,23 +47,23 @@ type resumeState struct {
 	inGap int
 
 	mu           sync.Mutex
-	latest       snapshot
-	isAside      bool                           // this attempt is made without the values of latest
-	aliveAt      time.Time                      // from when the values age; see markDisconnected
-	traits       map[string]trait               // of the captured values, by name; see evidence.go
-	settled      uint64                         // see pipeline.Feed.Settled
-	gapAt        uint64                         // the position of the last gap between two connections
-	pending      pipeline.Checkpoints[snapshot] // as of messages that are not settled
-	toStore      snapshot                       // the newest snapshot that is stored or scheduled for storing
-	writtenCount uint64                         // version of the last stored snapshot
+	latest       checkpoint
+	isAside      bool                             // this attempt is made without the values of latest
+	aliveAt      time.Time                        // from when the values age; see markDisconnected
+	traits       map[string]trait                 // of the captured values, by name; see evidence.go
+	settled      uint64                           // see pipeline.Feed.Settled
+	gapAt        uint64                           // the position of the last gap between two connections
+	pending      pipeline.Checkpoints[checkpoint] // as of messages that are not settled
+	toStore      checkpoint                       // the newest checkpoint that is stored or scheduled for storing
+	writtenCount uint64                           // version of the last stored checkpoint
 	scheduled    bool
 	closed       bool
 	timer        *time.Timer
 	writeWG      sync.WaitGroup // counts a pending timer or its running function
 }
 
-// snapshot holds the captured values as of one message.
-type snapshot struct {
+// checkpoint holds the captured values as of one message.
+type checkpoint struct {
 	version       uint64 // increases with each change, from 1
 	values        map[string]any
 	at            time.Time // when the message arrived, or the connection ended without a later one
@@ -113,15 +113,15 @@ func (sock *socket) loadSession() error {
 			rs.restore(found)
 		}
 	}
-	if c, ok := sock.feed.InheritedPlace().(snapshot); ok {
+	if c, ok := sock.feed.InheritedPlace().(checkpoint); ok {
 		rs.inherit(c, sock.feed.Position())
 	}
 	rs.loaded = true
 	return nil
 }
 
-// findSnapshot is pipeline.Config.FindPlace. It returns nil if no unsettled message up to position has captured a value.
-func (rs *resumeState) findSnapshot(position uint64) any {
+// findCheckpoint is pipeline.Config.FindPlace. It returns nil if no unsettled message up to position has captured a value.
+func (rs *resumeState) findCheckpoint(position uint64) any {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if c, found := rs.pending.TakeSettled(position); found {
@@ -131,7 +131,7 @@ func (rs *resumeState) findSnapshot(position uint64) any {
 }
 
 // inherit continues after the buffer that the last run has left to this one. c is stored once position is settled.
-func (rs *resumeState) inherit(c snapshot, position uint64) {
+func (rs *resumeState) inherit(c checkpoint, position uint64) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	c.version = rs.latest.version + 1
@@ -161,7 +161,7 @@ func (rs *resumeState) restore(found resumeRecord) {
 	}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	rs.latest = snapshot{
+	rs.latest = checkpoint{
 		values: values, at: found.At, caughtUpAt: cmp.Or(found.CaughtUp, found.At), trustedOrigin: found.Site, discarded: found.Discarded,
 	}
 	rs.toStore, rs.trustedOrigin = rs.latest, found.Site
@@ -292,7 +292,7 @@ func (rs *resumeState) record(captured map[string]any, position uint64, caughtUp
 	merged := make(map[string]any, len(rs.spec.Capture))
 	maps.Copy(merged, rs.latest.values)
 	maps.Copy(merged, captured)
-	rs.latest = snapshot{
+	rs.latest = checkpoint{
 		version: rs.latest.version + 1, values: merged, at: time.Now(), caughtUpAt: times.Later(rs.latest.caughtUpAt, caughtUpAt),
 		trustedOrigin: rs.trustedOrigin,
 	}
@@ -309,7 +309,7 @@ func (rs *resumeState) markSettled(position uint64) {
 	rs.scheduleSettled()
 }
 
-// scheduleSettled schedules storing the snapshot as of the last settled message. The caller holds rs.mu.
+// scheduleSettled schedules storing the checkpoint as of the last settled message. The caller holds rs.mu.
 func (rs *resumeState) scheduleSettled() {
 	if c, found := rs.pending.TakeSettled(rs.settled); found {
 		rs.scheduleWrite(c)
@@ -328,8 +328,8 @@ func (rs *resumeState) reset() {
 
 // resetLocked is reset for a caller that holds rs.mu.
 func (rs *resumeState) resetLocked() {
-	rs.pending, rs.isAside = pipeline.Checkpoints[snapshot]{}, false
-	rs.latest = snapshot{version: rs.latest.version + 1, at: time.Now()}
+	rs.pending, rs.isAside = pipeline.Checkpoints[checkpoint]{}, false
+	rs.latest = checkpoint{version: rs.latest.version + 1, at: time.Now()}
 	rs.scheduleWrite(rs.latest)
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
-// resumeRecord is a snapshot as it is stored in etcd.
+// resumeRecord is a checkpoint as it is stored in etcd.
 type resumeRecord struct {
 	At       time.Time        `json:"at"`
 	CaughtUp time.Time        `json:"caught_up,omitzero"` // earlier releases have only At
@@ -67,7 +67,7 @@ func (r *resumeSpec) hashOrigin(spec []byte) string {
 }
 
 // scheduleWrite schedules c to be stored, at most once per resume.persist_every. The caller holds rs.mu.
-func (rs *resumeState) scheduleWrite(c snapshot) {
+func (rs *resumeState) scheduleWrite(c checkpoint) {
 	rs.toStore = c
 	if rs.scheduled || rs.closed {
 		return
@@ -94,7 +94,7 @@ func (rs *resumeState) persist() {
 }
 
 // write stores c and records its version, or logs the error.
-func (rs *resumeState) write(c snapshot) {
+func (rs *resumeState) write(c checkpoint) {
 	err := rs.store(c)
 	if err != nil && rs.ctx.Err() == nil {
 		rs.log("resume state not written", err)
@@ -107,7 +107,7 @@ func (rs *resumeState) write(c snapshot) {
 }
 
 // store writes c to etcd, or deletes the record if c has no values.
-func (rs *resumeState) store(c snapshot) error {
+func (rs *resumeState) store(c checkpoint) error {
 	if c.values == nil {
 		return rs.runState.Write(rs.ctx, state.Change{Name: resumeRecordName, Delete: true})
 	}
@@ -131,7 +131,7 @@ func (rs *resumeState) store(c snapshot) error {
 	return rs.runState.Write(rs.ctx, state.Change{Name: resumeRecordName, Value: raw})
 }
 
-// close stores any unwritten snapshot and waits for all writes, for at most timeouts.FinalResumeWrite. allSettled
+// close stores any unwritten checkpoint and waits for all writes, for at most timeouts.FinalResumeWrite. allSettled
 // means that the sink has everything that was received, and discarded is the result of pipeline.Feed.Discarded.
 func (rs *resumeState) close(allSettled bool, discarded int) {
 	if rs == nil {

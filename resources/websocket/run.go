@@ -102,7 +102,7 @@ func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, err
 	if sock.resume != nil {
 		sock.resume.inHandshake = usesResume(sock.urlTemplate) || spec.Headers.Uses("resume") ||
 			slices.ContainsFunc(spec.Subprotocols, func(p subprotocol) bool { return usesResume(p.Template) })
-		config.OnSettled, config.FindPlace = sock.resume.markSettled, sock.resume.findSnapshot
+		config.OnSettled, config.FindPlace = sock.resume.markSettled, sock.resume.findCheckpoint
 		config.IsReplaySure = func() bool { return sock.acks != nil || sock.resume.canReplay(spec) }
 	}
 	sock.feed = r.kind.Open(ctx, c, config)
