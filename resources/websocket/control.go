@@ -50,6 +50,9 @@ func (s *session) applyControlRules(m received) error {
 func (s *session) applyControl(i int, do string, m received) error {
 	switch do {
 	case doResubscribe:
+		if s.established && s.spec.hasSnapshot() {
+			return s.reconnectToSubscribe(i, m)
+		}
 		s.scheduleResubscribe(fmt.Sprintf("control[%d]", i), m)
 		return nil
 	case doFatal:
@@ -75,6 +78,15 @@ func (s *session) applyControl(i int, do string, m received) error {
 	if authWords.Match(m.data) {
 		cause.token = tokenSuspect
 	}
+	return cause
+}
+
+// reconnectToSubscribe ends a connection on which m has ended a subscription, so that a snapshot follows the gap.
+func (s *session) reconnectToSubscribe(rule int, m received) error {
+	cause := newFailure(pipeline.RetryBackoff, "control[%d]: a new connection sends the subscriptions again%s", rule, quoteReason(m))
+	s.openSubscriptionGap(cause)
+	s.mustSubscribe = true
+	s.sendClose(s.spec.CloseOnHandover)
 	return cause
 }
 

@@ -1,7 +1,6 @@
 package websocket
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,12 +15,10 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
-	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Buffer sizes of a connection. The read buffer lives as long as the connection, so it is small; longer frames bypass
@@ -183,13 +180,7 @@ func (sock *socket) handleRefusal(to dialTarget, sent credentials, resp *http.Re
 	if sock.spec.URLFrom != nil && to.primary && cause.Status == http.StatusUnauthorized {
 		cause.token = tokenSuspect // the url was issued for the token of url_from
 	}
-	if sock.resume.isInvalidatedBy(resp, body) {
-		sock.resume.reset()
-		cause.State, cause.Retry = control.StateBackingOff, pipeline.RetryBackoff
-		cause.Err = fmt.Errorf("the session can't be resumed (resume.invalid_when): the server responded %d%s", cause.Status, httpx.Said(body))
-		sock.gap = cmp.Or(sock.gap, &sink.Gap{})
-		sock.gap.Reason = cause.Error()
-	}
+	sock.applyInvalidWhen(cause, resp.Header, body)
 	if hasAuth(&sock.spec.Auth) && !to.foreign {
 		sock.judgeCredentials(sent, cause)
 	}

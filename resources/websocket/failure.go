@@ -22,10 +22,11 @@ import (
 // failure is a pipeline.Failure with what it means for the connection and its tokens.
 type failure struct {
 	pipeline.Failure
-	keepOpen    bool // the connection stays open until its replacement is
-	hasFallback bool // the attempt was for resume.url, and the next is for the primary URL
-	closeCode   int  // of the server's close frame, or 0
-	token       tokenVerdict
+	keepOpen     bool // the connection stays open until its replacement is
+	hasFallback  bool // the attempt was for resume.url, and the next is for the primary URL
+	isOfSnapshot bool // the request for a snapshot has failed, on an open connection
+	closeCode    int  // of the server's close frame, or 0
+	token        tokenVerdict
 }
 
 // minAttempts is how often a request is tried before its failures lead to a fallback.

@@ -14,8 +14,8 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
-// establish runs the spec's handshake steps and then subscribes or resumes. The connection counts as connected
-// afterwards.
+// establish runs the spec's handshake steps, subscribes or resumes, and fetches the snapshots. The connection counts as
+// connected afterwards.
 func (s *session) establish() error {
 	resuming := s.resume.willResume(s.spec) // evaluate now, because the handshake may capture values
 	s.resumed, s.transport.watermark.Replays = resuming, resuming || s.acks != nil
@@ -36,26 +36,41 @@ func (s *session) establish() error {
 	if s.spec.Keepalive != nil || slices.ContainsFunc(s.spec.Subscribe, func(t template) bool { return t.Uses("data") }) {
 		s.greeting = greeting
 	}
-	if resuming && len(s.spec.Resume.Send) > 0 {
-		err := s.sendTemplate(s.spec.Resume.Send, exprEnv{Resume: s.resume.values()})
-		s.established = true
-		if err != nil || !s.mustSubscribe {
-			return err
-		}
-		return s.subscribe()
-	}
-	if !resuming {
-		if err := s.subscribeHTTP(greeting); err != nil {
-			return err
-		}
+	if err := s.subscribeOrResume(greeting); err != nil || !s.spec.hasSnapshot() {
+		return err
 	}
 	s.established = true
+	return s.fetchSnapshots(greeting)
+}
+
+// subscribeOrResume sends what starts the messages of the connection. With a snapshot, it also waits for send_rate,
+// because no message may be read before that.
+func (s *session) subscribeOrResume(greeting any) error {
+	sendsResume := s.resumed && len(s.spec.Resume.Send) > 0
+	var err error
+	if sendsResume {
+		err = s.sendTemplate(s.spec.Resume.Send, exprEnv{Resume: s.resume.values()})
+	} else if !s.resumed {
+		err = s.subscribeHTTP(greeting)
+	}
+	if err != nil {
+		return err
+	}
+	s.established = !s.spec.hasSnapshot()
+	if sendsResume && !s.mustSubscribe {
+		return nil
+	}
+	s.mustSubscribe = false
 	return s.subscribe()
 }
 
-// subscribeHTTP makes the subscribe_http requests. A 409, meaning that the subscription exists, is not an error.
+// subscribeHTTP makes the subscribe_http requests that are no snapshots. A 409, meaning that the subscription exists, is
+// not an error.
 func (s *session) subscribeHTTP(greeting any) error {
 	for i := range s.spec.Requests {
+		if s.spec.Requests[i].Deliver {
+			continue
+		}
 		_, cause := s.callWhileConnecting(fmt.Sprintf("subscribe_http[%d]", i), &s.spec.Requests[i].httpCall, s.httpClients.subscribe[i], exprEnv{Data: greeting, Resume: s.resume.values()})
 		if cause != nil && cause.Status != http.StatusConflict {
 			return cause

@@ -17,7 +17,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
-// maxResponseSize limits the body of a response to url_from, subscribe_http or keepalive_http.
+// maxResponseSize limits the body of a response to url_from, subscribe_http or keepalive_http, other than a snapshot.
 const maxResponseSize = 64 << 10
 
 // httpClients holds the clients for the HTTP requests that a spec makes around each connection.
@@ -103,14 +103,22 @@ func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, pos
 	}
 	if resp.Status < 200 || resp.Status > 299 {
 		refusal.Body = httpx.ReadRefusal(resp.Body)
-		return httpResult{}, statusFailure(action, refusal)
+		cause := statusFailure(action, refusal)
+		if c.isSnapshot && c.usesResume() {
+			sock.applyInvalidWhen(cause, resp.Header, refusal.Body)
+		}
+		return httpResult{}, cause
 	}
-	raw, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize+1))
+	maxSize, remedy := int64(maxResponseSize), "is it the right url?"
+	if c.isSnapshot {
+		maxSize, remedy = int64(sock.spec.MaxMessageSize), "raise max_message_size"
+	}
+	raw, err := io.ReadAll(io.LimitReader(resp.Body, maxSize+1))
 	switch {
 	case err != nil:
 		return httpResult{}, dialFailure(fmt.Errorf("%s: %w", action, err))
-	case len(raw) > maxResponseSize:
-		return httpResult{}, newFailure(pipeline.RetryMax, "%s: the response has more than %d bytes; is it the right url?", action, maxResponseSize)
+	case int64(len(raw)) > maxSize:
+		return httpResult{}, newFailure(pipeline.RetryMax, "%s: the response has more than %d bytes; %s", action, maxSize, remedy)
 	case refusal.Rules.MatchResponse(resp.Status, resp.Header, raw):
 		refusal.Body = raw
 		return httpResult{}, statusFailure(action, refusal)

@@ -1,6 +1,8 @@
 package websocket
 
 import (
+	"cmp"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"time"
@@ -8,10 +10,12 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/placeholder"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Only the server's refusal ends a session. The spec can declare one, with resume.invalid_when, close_codes.no_resume or
@@ -38,7 +42,10 @@ func (sock *socket) fallBack(s *session, cause *failure) bool {
 		rs.usePrimaryURL, rs.failures = false, 0 // the trouble is not limited to resume.url
 	}
 	mayFollow := cause.MinDelay == 0 && !cause.Renewed // a delay or a new token might cure a resume too
-	isRefusal := s == nil && !cause.IsTemporary() || s != nil && !hasWorked && !isPassingClose(cause.closeCode)
+	isRefusal := !cause.IsTemporary()
+	if s != nil && !cause.isOfSnapshot {
+		isRefusal = !hasWorked && !isPassingClose(cause.closeCode)
+	}
 	switch {
 	case isRefusal:
 		rs.refusals++
@@ -109,15 +116,23 @@ type refusalEnv struct {
 	Data    any               `expr:"data"`
 }
 
-// isInvalidatedBy reports whether resume.invalid_when is true for a refused handshake.
-func (rs *resumeState) isInvalidatedBy(resp *http.Response, body []byte) bool {
+// applyInvalidWhen ends the session if resume.invalid_when is true for the response that cause is about. That is the
+// refusal of a handshake, or of a snapshot that was requested with captured values.
+func (sock *socket) applyInvalidWhen(cause *failure, header http.Header, body []byte) {
+	rs := sock.resume
 	if len(rs.values()) == 0 || rs.spec.InvalidWhen.Empty() {
-		return false
+		return
 	}
-	refusal := refusalEnv{Status: resp.StatusCode, Headers: httpx.FlattenHeader(resp.Header), Data: expr.ParseData(body)}
-	invalid, err := rs.spec.InvalidWhen.Eval(refusal)
+	invalid, err := rs.spec.InvalidWhen.Eval(refusalEnv{Status: cause.Status, Headers: httpx.FlattenHeader(header), Data: expr.ParseData(body)})
 	if err != nil {
 		rs.log("resume.invalid_when fails and counts as false", err)
 	}
-	return invalid
+	if !invalid {
+		return
+	}
+	rs.reset()
+	cause.State, cause.Retry = control.StateBackingOff, pipeline.RetryBackoff
+	cause.Err = fmt.Errorf("the session can't be resumed (resume.invalid_when): the server responded %d%s", cause.Status, httpx.Said(body))
+	sock.gap = cmp.Or(sock.gap, &sink.Gap{})
+	sock.gap.Reason = cause.Error()
 }

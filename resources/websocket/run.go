@@ -59,7 +59,8 @@ type socket struct {
 	acks          *pipeline.Acks // nil if no reply waits for the sink
 	noCompression bool           // do not offer compression, because the server mishandled it
 
-	gapIsCertain bool // no resume can close gap any more
+	gapIsCertain  bool // no resume can close gap any more
+	mustSubscribe bool // a resubscribe rule has matched, so subscribe is to follow resume.send
 
 	stepMu sync.Mutex // see session.step
 	gap    *sink.Gap  // the open gap, not yet reported to the sink, or nil

@@ -25,7 +25,6 @@ type session struct {
 	stepDeadline    time.Time // deadline of the current handshake step; zero after the handshake
 	established     bool      // the handshake is done, so sends wait for send_rate without blocking reads
 	resumed         bool      // the server was asked to resume a session
-	mustSubscribe   bool      // a resubscribe rule has matched during the handshake
 	greeted         bool      // a message has arrived
 	hasWorked       bool      // it has ended after it captured a value or lasted pipeline.QuietWait
 	exprErrorLogged bool      // an expression error was logged on this connection
@@ -40,6 +39,7 @@ type session struct {
 	finished       bool              // no task may run any more
 	gapAnnounced   bool              // the sink has a part of the open gap, from after the last subscription that ended
 	gapEndsAt      *time.Time        // when the open gap ends without a message; nil until all subscriptions are sent, zero once past
+	snapshots      *snapshots        // nil unless some wait to be queued
 	resub          *resubscribeState // nil until the first resubscription
 	sendQueue      []string          // messages waiting for send_rate
 	sendQueueBytes int               // total size of sendQueue
@@ -150,6 +150,9 @@ func (s *session) handleMessage(m *received) error {
 	batch := s.makeItems(items[:0], m)
 	captured := s.resume.evaluate(m.values)
 	s.judgeResume(captured, !batch.IsEmpty())
+	if err := s.queueSnapshots(); err != nil {
+		return err
+	}
 	if !batch.IsEmpty() {
 		s.reportGapBeforeItems()
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/expr"
@@ -112,6 +113,7 @@ type httpCall struct {
 
 	urlTemplate template            // nil if the URL has no expressions; otherwise URL is its outline
 	bodySecrets placeholder.Secrets // like Secrets, but of two with the same name, the spec's applies
+	isSnapshot  bool
 }
 
 func defaultCall() httpCall {
@@ -125,7 +127,12 @@ type urlFrom struct {
 }
 
 // subscribeRequest is an entry of subscribe_http.
-type subscribeRequest struct{ httpCall }
+type subscribeRequest struct {
+	httpCall
+	Deliver bool `json:"deliver"` // the response is a snapshot; see snapshot.go
+
+	hasOwnAuth bool // the entry has the member auth, also if that is of the type "none"
+}
 
 // keepaliveSpec is a request that is repeated while the connection is open.
 type keepaliveSpec struct {
@@ -213,8 +220,12 @@ func (u *urlFrom) UnmarshalJSON(b []byte) error {
 
 // UnmarshalJSON decodes the request with its defaults.
 func (r *subscribeRequest) UnmarshalJSON(b []byte) error {
-	r.httpCall = defaultCall()
-	return specs.Decode(b, &r.httpCall)
+	type fields subscribeRequest
+	members, _ := scan.Members(b) // Decode reports what is no object
+	r.httpCall, r.hasOwnAuth = defaultCall(), members["auth"] != nil
+	err := specs.Decode(b, (*fields)(r))
+	r.isSnapshot = r.Deliver
+	return err
 }
 
 // UnmarshalJSON decodes the field with its defaults.
@@ -359,6 +370,11 @@ func (c *httpCall) check(s *spec, field string) (err error) {
 	))
 }
 
+// usesResume reports whether a part of the request has a captured value.
+func (c *httpCall) usesResume() bool {
+	return usesResume(c.urlTemplate) || usesResume(c.Body) || c.Headers.Uses("resume")
+}
+
 // findCredentials returns the request whose headers, auth and tls apply to c. That is c, except that a keepalive_http
 // without any of them has those of url_from.
 func (s *spec) findCredentials(c *httpCall) *httpCall {
@@ -418,6 +434,7 @@ func (s *spec) checkMessages() error {
 			s.checkTemplate(field+".send", step.Send))
 	}
 	for i := range s.Requests {
+		s.Requests[i].inheritCredentials(s)
 		errs = append(errs, s.Requests[i].check(s, fmt.Sprintf("subscribe_http[%d]", i)))
 	}
 	if s.Keepalive != nil {

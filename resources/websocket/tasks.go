@@ -7,8 +7,9 @@ import (
 	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
-// A session has tasks beside reading: messages that wait for send_rate, subscriptions to send again, and the gap that
-// ends once they have had time to work. They run after each message, and from a timer while the reader waits.
+// A session has tasks beside reading: snapshots to queue, messages that wait for send_rate, subscriptions to send again,
+// and the gap that ends once they have had time to work. They run after each message, and from a timer while the reader
+// waits.
 
 // step calls f and then runs the tasks that are due, while nothing else handles a message or runs a task.
 func (s *session) step(f func() error) error {
@@ -25,10 +26,10 @@ func (s *session) runDueTasks() error { return s.step(func() error { return nil 
 
 // runTasks runs the tasks that are due, and sets the timer for the next. The caller holds s.stepMu.
 func (s *session) runTasks() error {
-	if err := errors.Join(s.resubscribeIfDue(), s.flushSends()); err != nil {
+	if err := errors.Join(s.queueSnapshots(), s.resubscribeIfDue(), s.flushSends()); err != nil {
 		return err
 	}
-	at := findSoonest(s.endGapIfDue(), s.resub.nextAt())
+	at := findSoonest(findSoonest(s.endGapIfDue(), s.resub.nextAt()), s.snapshots.nextAt())
 	if len(s.sendQueue) > 0 {
 		at = findSoonest(at, s.limiter.reservedAt)
 	}

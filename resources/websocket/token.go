@@ -40,7 +40,8 @@ const loginPeriod = 5 * time.Second
 func (s *session) rejectsCredentials(code int) bool {
 	codes := &s.spec.CloseCodes
 	isDeclared := len(s.spec.relinks) > 0 || slices.Contains(slices.Concat(codes.Fatal, codes.NoResume, codes.Slow), code)
-	wereAccepted := s.spec.Auth.NeedsToken() || s.spec.URLFrom != nil || len(s.spec.Requests) > 0
+	wereAccepted := s.spec.Auth.NeedsToken() || s.spec.URLFrom != nil ||
+		slices.ContainsFunc(s.spec.Requests, func(r subscribeRequest) bool { return !r.Deliver })
 	isEarly := !s.established || time.Since(s.openedAt) < loginPeriod
 	return (code == unauthorized || code == privateUnauthorized) && isEarly && !isDeclared && !wereAccepted &&
 		s.feed.Tokens.Secrets.HashCredentials() != ""

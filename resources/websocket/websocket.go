@@ -33,6 +33,8 @@
 //     timer. Write buffers and read-ahead buffers are pooled.
 //   - Delivery is at most once from the server to the buffer, and at least once from the buffer to the sink. Messages
 //     still undelivered when Run returns are dropped and counted, and the next run's gap stands for them.
+//   - A snapshot is requested after the subscriptions of each connection, and is queued after the gap and before the
+//     messages since then (snapshot.go).
 //   - With resume, another node continues the session. The necessary values are stored under the epoch, as of the last
 //     message that the sink accepted. Unless the server's messages show that it has resumed (evidence.go), the sink
 //     gets a gap before the next item (gap.go).
