@@ -167,6 +167,10 @@ var sampleCases = []sampleCase{
 		samples: []string{"{\"s\":\"a\"}\n{\"z\":1}"}, want: []string{"output topic t.a", "error sink.topic:", `data = {"z":1}`, "output topic t._gap"},
 	},
 	{
+		name: "type from the message", kind: "websocket", spec: socketSpec + "sink: {type: event, topic: t, event_type: '{data.s}'}", code: exitError,
+		samples: []string{"{\"s\":\"a.b\"}\n{\"z\":1}"}, want: []string{"of type a.b", "error sink.event_type:", `data = {"z":1}`, "of type drm.websocket.gap"},
+	},
+	{
 		name: "batch", kind: "http_poll", spec: pollSpec + "emit: items\nsink: {type: http, url: 'https://HOST/in', format: json_array}",
 		samples: []string{"[1, 2]"}, want: []string{"output POST https://HOST/in", "[1,2]"},
 	},

@@ -78,12 +78,15 @@ func isActive(spec []byte) bool {
 // listNames returns the fields of a spec whose placeholders need no $.
 func listNames(spec []byte) []string {
 	var s struct {
-		Sink    struct{ Topic, Subject, Stream, Channel, Path string }
+		Sink struct {
+			Topic, Subject, Stream, Channel, Path string
+			EventType                             string `json:"event_type"`
+		}
 		Probe   struct{ URL string }
 		Signing struct{ Content string }
 	}
 	_ = json.Unmarshal(spec, &s) // the kind's Check reports wrong types
-	return []string{s.Sink.Topic, s.Sink.Subject, s.Sink.Stream, s.Sink.Channel, s.Sink.Path, s.Probe.URL, s.Signing.Content}
+	return []string{s.Sink.Topic, s.Sink.EventType, s.Sink.Subject, s.Sink.Stream, s.Sink.Channel, s.Sink.Path, s.Probe.URL, s.Signing.Content}
 }
 
 // appendShapes appends the expressions of the placeholders in text without their constants: sha256()} for

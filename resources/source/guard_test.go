@@ -56,6 +56,7 @@ func TestValuesBecomeNoPlaceholders(t *testing.T) {
 		{`{headers: fromJSON(data.x)}`, `"{\"Name\": {\"from\\u005fenv\": \"K\"}}"`},
 		{`{headers: {Key: {from_file: '/keys/' + data.x}}}`, `"../platform"`},
 		{`{sink: {topic: '{id}.' + data.x}}`, `"{id}"`},
+		{`{sink: {event_type: 'a.' + data.x}}`, `"{data.owner}"`},
 		{`{sink: {subject: 'a.' + data.x}}`, `"{lower(data.owner)}"`},
 		{`{sink: {stream: '{' + data.x + '}'}}`, `"data.owner"`},
 		{`{probe: {url: data.x}}`, `"https://example.com/{id}"`},

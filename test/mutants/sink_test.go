@@ -4,7 +4,7 @@ package mutants
 var sinkMutants = []mutant{
 	{
 		rule: "A message without a value for its name does not wait.", broken: "it waits like a rejected one",
-		edits: []edit{{"resources/internal/sink/delivery.go", "name == nil || b.rep", "true || b.rep"}},
+		edits: []edit{{"resources/internal/sink/delivery.go", "len(names) == 0 || b.rep", "true || b.rep"}},
 		in:    "resources/internal/sink", test: "TestNamelessMessage", output: `published to`,
 	},
 	{

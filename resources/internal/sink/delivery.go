@@ -91,7 +91,7 @@ func (d *delivery[T]) startLagTimer() {
 // appendMessages converts the items and gaps of batch into numbered messages and appends them to messages.
 func (b *Buffer[T]) appendMessages(messages []Message, batch []element[T]) []Message {
 	origin := b.owner.Origin()
-	name := b.Sink.findRequiredName()
+	names := b.Sink.listRequiredNames()
 	var m Message // escapes to the heap, so it is declared outside the loop
 	for i := range batch {
 		e := &batch[i]
@@ -108,7 +108,7 @@ func (b *Buffer[T]) appendMessages(messages []Message, batch []element[T]) []Mes
 		}
 		if b.fillMessage(&m, e) {
 			b.seq++
-			if name == nil || b.replaceNameless(&m, e, name) {
+			if len(names) == 0 || b.replaceNameless(&m, e, names) {
 				messages = append(messages, m)
 			}
 		}
@@ -116,18 +116,21 @@ func (b *Buffer[T]) appendMessages(messages []Message, batch []element[T]) []Mes
 	return messages
 }
 
-// findRequiredName returns the target's name if a message can lack a value for it and is then dropped, or else nil.
-func (s Sink) findRequiredName() *nameTemplate {
-	if t, ok := s.target.(namedTarget); ok && t.findName().varies() && s.spec.OnError != errorDeadLetter {
-		return t.findName()
+// listRequiredNames returns the target's names for which a message can lack a value, if it is then dropped.
+func (s Sink) listRequiredNames() []*nameTemplate {
+	if t, ok := s.target.(namedTarget); ok && s.spec.OnError != errorDeadLetter {
+		return slices.DeleteFunc(t.listNames(), func(n *nameTemplate) bool { return !n.varies() })
 	}
 	return nil
 }
 
-// replaceNameless turns m, the message of e, into a gap if it lacks a value for name. Unlike a rejected message, it does
-// not wait, because no repair of the sink can help it. The result is false if nothing is left to send.
-func (b *Buffer[T]) replaceNameless(m *Message, e *element[T], name *nameTemplate) bool {
-	_, err := name.expand(*m)
+// replaceNameless turns m, the message of e, into a gap if it lacks a value for one of names. Unlike a rejected
+// message, it does not wait, because no repair of the sink can help it. The result is false if nothing is left to send.
+func (b *Buffer[T]) replaceNameless(m *Message, e *element[T], names []*nameTemplate) bool {
+	var err error
+	for i := 0; i < len(names) && err == nil; i++ {
+		_, err = names[i].expand(*m)
+	}
 	if err == nil {
 		return true
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/base32"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,7 +28,8 @@ import (
 type eventSpec struct {
 	remoteSpec
 
-	Topic string `json:"topic" holes:"filled"` // see nameTemplate
+	Topic     string `json:"topic" holes:"filled"`      // see nameTemplate
+	EventType string `json:"event_type" holes:"filled"` // likewise; if empty, an event has the type of its message
 }
 
 func defaultEvent() *eventSpec {
@@ -39,7 +41,8 @@ func (e *eventSpec) check() error {
 	if e.Topic == "" {
 		topic = specs.Wrong("topic", "is missing; it names the topic to publish to")
 	}
-	return errors.Join(topic, specs.WrongIf(e.Format == formatRaw, "format", `is "raw", which does not apply to events; remove it`))
+	return errors.Join(topic, checkName("event_type", e.EventType, checkType),
+		specs.WrongIf(e.Format == formatRaw, "format", `is "raw", which does not apply to events; remove it`))
 }
 
 // checkTopic validates a topic name and attributes the error to the given spec field.
@@ -52,7 +55,9 @@ func checkTopic(field, name string) error {
 	return specs.Wrong(field, problem)
 }
 
-func (e *eventSpec) open(set *Set) target { return &eventTarget{set, e, e.compileName()} }
+func (e *eventSpec) open(set *Set) target {
+	return &eventTarget{set, e, e.compileName(), e.compileType()}
+}
 
 func (e *eventSpec) compileName() nameTemplate {
 	name, _ := parseName(e.Topic, topicSyntax) // check has reported the error
@@ -63,12 +68,12 @@ var errNoEvents = errors.New("publish events: this program has no event log")
 
 // eventTarget publishes messages as events, for delivery by webhooks.
 type eventTarget struct {
-	set   *Set
-	spec  *eventSpec
-	topic nameTemplate
+	set              *Set
+	spec             *eventSpec
+	topic, eventType nameTemplate
 }
 
-func (t *eventTarget) findName() *nameTemplate { return &t.topic }
+func (t *eventTarget) listNames() []*nameTemplate { return []*nameTemplate{&t.topic, &t.eventType} }
 
 func (t *eventTarget) close() {}
 
@@ -77,6 +82,10 @@ func (t *eventTarget) send(ctx context.Context, batch []Message) error {
 	ctx, cancel := limit.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError()).FixDeadline()
 	defer cancel()
 	topics, err := t.topic.expandAll(batch)
+	if err != nil {
+		return err
+	}
+	types, err := t.eventType.expandAll(batch)
 	if err != nil {
 		return err
 	}
@@ -93,6 +102,7 @@ func (t *eventTarget) send(ctx context.Context, batch []Message) error {
 	all := make([]events.Event, len(batch))
 	for i, m := range batch {
 		all[i] = newEvent(topics[i], m)
+		all[i].Type = chooseType(types[i], m)
 	}
 	return t.set.publishEvents(eventlog.WithAdmission(ctx, t.set.checkTopicFull != nil), all, batch)
 }
@@ -108,7 +118,7 @@ func (s *Set) publishEvents(ctx context.Context, all []events.Event, batch []Mes
 	var refused *refusalError
 	for i, r := range s.publish(ctx, all) {
 		switch {
-		case r.Err == nil, errors.Is(r.Err, events.ErrConflict) && sameMessage(r.Found, all[i]):
+		case r.Err == nil, errors.Is(r.Err, events.ErrConflict) && sameMessage(r.Found, all[i], batch[i]):
 		case errors.Is(r.Err, events.ErrInvalid), errors.Is(r.Err, events.ErrTooLarge), errors.Is(r.Err, events.ErrConflict):
 			if refused == nil {
 				refused = &refusalError{}
@@ -126,11 +136,18 @@ func (s *Set) publishEvents(ctx context.Context, all []events.Event, batch []Mes
 	return nil
 }
 
-// sameMessage reports whether two events with the same ID carry the same message. It ignores the time and the
-// extensions: after a failover, the next holder may resend a message later and under another epoch, or dead-letter it
-// for another reason.
-func sameMessage(a, b events.Event) bool {
-	return a.Type == b.Type && a.Source == b.Source && a.Subject == b.Subject && a.ContentType == b.ContentType &&
+// changeID matches the ID that a poll gives to a changed body: a count and a hash. The messages of an event stream have
+// the same type, but the server's IDs, which it may use again for other data.
+var changeID = regexp.MustCompile(`^\d+-[0-9a-f]{32}$`)
+
+// sameMessage reports whether two events with the same ID carry the same message. It ignores the time, the
+// extensions and the type: the next holder may resend a message later, under another epoch and with another event_type,
+// or dead-letter it for another reason. m is the message of b.
+func sameMessage(a, b events.Event, m Message) bool {
+	if isDiff(m.Type) || m.Type == pollPrefix+"body" && changeID.MatchString(m.ID) {
+		return a.Source == b.Source // the ID names one change, whose data may differ in the members of hash_ignore
+	}
+	return a.Source == b.Source && a.Subject == b.Subject && a.ContentType == b.ContentType &&
 		bytes.Equal(bytes.TrimSpace(a.Data), bytes.TrimSpace(b.Data)) // white space around JSON is not stored
 }
 

@@ -29,8 +29,8 @@ var (
 	dataUse = regexp.MustCompile(`^\$.*\bdata\b|[{(\[\s+,!?]-?data(\??\.|\[)`)
 )
 
-// nameTemplate is a subject, stream, channel, topic or path. Beside {kind} and {id}, it may have expressions over the
-// data that the sink gets, written {data.s} or ${data.s}.
+// nameTemplate is a subject, stream, channel, topic or event type. Beside {kind} and {id}, it may have expressions
+// over the data that the sink gets, written {data.s} or ${data.s}.
 type nameTemplate struct {
 	syntax  *nameSyntax
 	parts   []namePart
@@ -60,8 +60,8 @@ type nameSyntax struct {
 	shortenAll bool // maxValueLen also applies to the whole name
 }
 
-// namedTarget is a target that sends each message to a name.
-type namedTarget interface{ findName() *nameTemplate }
+// namedTarget is a target that fills in names for each message.
+type namedTarget interface{ listNames() []*nameTemplate }
 
 // parseName compiles the placeholders in text. An invalid one stays in the result as text, which is how releases without
 // expressions read a Redis key. The error continues a sentence that begins with the field.
@@ -107,6 +107,9 @@ var exampleResource = strings.NewReplacer("{kind}", "kind", "{id}", "id")
 
 // expand returns the name for m, or an error if m lacks a value.
 func (n *nameTemplate) expand(m Message) (string, error) {
+	if len(n.parts) == 0 && n.tail == "" { // the spec has no such name
+		return "", nil
+	}
 	var name strings.Builder
 	var env nameEnv
 	if n.varies() {
@@ -125,8 +128,8 @@ func (n *nameTemplate) expand(m Message) (string, error) {
 		default:
 			value, err := p.evaluate(env)
 			if err != nil {
-				return "", fmt.Errorf("fill in the sink's {%s} for message %s: %w; exclude such messages with filter, "+
-					"or add a default, as in {data?.name ?? 'other'}", p.value, m.ID, err)
+				return "", fmt.Errorf("fill in the sink's {%s} for message %s: %w; exclude such messages with filter, or %s",
+					p.value, m.ID, err, addDefault)
 			}
 			name.WriteString(shortenName(n.syntax.escape(value, n.enclosesID), "-"))
 		}
@@ -192,14 +195,14 @@ func (p namePart) evaluate(env nameEnv) (string, error) {
 	return string(raw), nil
 }
 
-// shortenName limits ASCII text to maxValueLen bytes. mark and a hash replace the end, so that long texts stay distinct.
+// shortenName limits text to maxValueLen bytes. mark and a hash replace the end, so that long texts stay distinct.
 func shortenName(text, mark string) string {
 	if len(text) < maxValueLen {
 		return text
 	}
 	sum := sha256.Sum256([]byte(text))
 	suffix := fmt.Sprintf("%s%x", mark, sum[:8])
-	return text[:maxValueLen-len(suffix)] + suffix
+	return strings.ToValidUTF8(text[:maxValueLen-len(suffix)], "") + suffix
 }
 
 // splitSource returns the kind and the id of m's resource.
@@ -208,7 +211,39 @@ func splitSource(m Message) (kind, id string) {
 	return kind, id
 }
 
-const knownPlaceholders = "the placeholders are {kind}, {id} and members of the message, such as {data.symbol}"
+const (
+	knownPlaceholders = "the placeholders are {kind}, {id} and members of the message, such as {data.symbol}"
+	addDefault        = "add a default, as in {data?.name ?? 'other'}"
+)
+
+// CheckNames returns a spec error if a message with this data lacks a value for the sink's topic, event type, subject,
+// stream or channel. The error quotes data, which must not be secret.
+func (s Spec) CheckNames(data []byte) error {
+	var err error
+	switch k := s.resolved().(type) {
+	case *eventSpec:
+		err = errors.Join(checkValues("topic", k.Topic, data), checkValues("event_type", k.EventType, data))
+	case *natsSpec:
+		err = checkValues("subject", k.Subject, data)
+	case *redisSpec:
+		err = errors.Join(checkValues("stream", k.Stream, data), checkValues("channel", k.Channel, data))
+	}
+	return specs.Within("sink", err)
+}
+
+// checkValues returns a spec error for the first placeholder in text that has no value in data.
+func checkValues(field, text string, data []byte) error {
+	n, _ := parseName(text, nil) // Check reports the error
+	for _, p := range n.parts {
+		if p.own != "" {
+			continue
+		}
+		if _, err := p.evaluate(nameEnv{expr.ParseData(data)}); err != nil {
+			return specs.Wrong(field, fmt.Sprintf("has {%s}, which can't be filled in for the message %s: %v; %s", p.value, data, err, addDefault))
+		}
+	}
+	return nil
+}
 
 // checkNameLen returns a spec error if the name in text may exceed maxNameLen once it is filled in.
 func checkNameLen(field, text string) error {
@@ -216,7 +251,7 @@ func checkNameLen(field, text string) error {
 		fmt.Sprintf("has more than %d bytes, counting %d for each placeholder; shorten it", maxNameLen, maxValueLen))
 }
 
-// checkName validates the placeholders of a subject or topic, and passes an example of the result to checkExample.
+// checkName validates the placeholders of a subject, topic or event type, and passes an example to checkExample.
 func checkName(field, text string, checkExample func(string) error) error {
 	n, err := parseName(text, nil)
 	if err != nil {

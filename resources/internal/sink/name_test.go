@@ -149,6 +149,7 @@ func FuzzNames(f *testing.F) {
 // A mistaken placeholder is an error, which a stored spec survives if a release accepted it.
 func TestMistakenPlaceholders(t *testing.T) {
 	const redis, nats = `"type": "redis", "url": "redis://x", "stream"`, `"type": "nats", "url": "nats://x", "subject"`
+	const eventType = `"type": "event", "topic": "t", "event_type"`
 	for _, test := range []struct{ field, names, want string }{
 		{redis, "t.{data.s} t.${data.s} {{data.s}} {user1} {node} {event.log} {app.v1} {data} {}", "valid"},
 		{redis, "{dta.s} {Data.s} {msg.s} {{.s}} {data.s {data.} ${ENV} ${id}", "overlooked"},
@@ -157,6 +158,8 @@ func TestMistakenPlaceholders(t *testing.T) {
 		{nats, "t.{s} t.${s} t.{data.} t..{data.s} *.{data.s}", "invalid"},
 		{`"type": "event", "topic"`, "{data.s} t.${data.s}", "valid"},
 		{`"type": "event", "topic"`, "t/{data.s} t.${id}", "invalid"},
+		{eventType, "{data.s} order/${data.s}:{id} drmx.{kind} größe", "valid"},
+		{eventType, "drm drm.{data.s} t.{s} t.{data.} t.* 100% t\u200b", "invalid"},
 		{`"type": "file", "path"`, "{data.s} ${data.s}", "invalid"},
 		{`"type": "http", "url"`, "https://x/{data.s} https://x/{id}", "overlooked"},
 	} {
@@ -174,9 +177,12 @@ func TestMistakenPlaceholders(t *testing.T) {
 
 // A message without a value becomes a gap or a dead letter at once, even if no other message follows it.
 func TestNamelessMessage(t *testing.T) {
+	const deadLetters = `, "on_error": "dead_letter", "dead_letter": {"topic": "dead"}`
 	for fields, want := range map[string]string{
-		``: "[t.a t._gap t.b t._gap], 2 dropped, settled to 4",
-		`, "on_error": "dead_letter", "dead_letter": {"topic": "dead"}`: "[t.a t.b dead dead], 0 dropped, settled to 4",
+		`"t.{data.s}"`:                                "[t.a t._gap t.b t._gap], 2 dropped, settled to 4",
+		`"t.{data.s}"` + deadLetters:                  "[t.a t.b dead dead], 0 dropped, settled to 4",
+		`"t", "event_type": "{data.s}"`:               "[t/a t t/b t], 2 dropped, settled to 4",
+		`"t", "event_type": "{data.s}"` + deadLetters: "[t/a t/b dead dead], 0 dropped, settled to 4",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var topics []string
@@ -185,13 +191,16 @@ func TestNamelessMessage(t *testing.T) {
 				Meter: metrics.Meter{Dropped: func(_, _ string, n int) { dropped += n }},
 				Publish: func(_ context.Context, all []events.Event) []events.Receipt {
 					for _, e := range all {
+						if e.Type == "a" || e.Type == "b" {
+							e.Topic += "/" + e.Type
+						}
 						topics = append(topics, e.Topic)
 					}
 					return make([]events.Receipt, len(all))
 				},
 			})
 			b := &owner.buffer
-			b.Open(set, readSpec(t, `{"type": "event", "topic": "t.{data.s}"`+fields+`}`), nil, cluster.Claim{Held: t.Context()}, owner)
+			b.Open(set, readSpec(t, `{"type": "event", "topic": `+fields+`}`), nil, cluster.Claim{Held: t.Context()}, owner)
 			defer b.Close(nil)
 			ctx := t.Context()
 			if err := errors.Join(b.Push(ctx, `{"s":"a"}`), b.Push(ctx, `{}`), b.Push(ctx, `{"s":"b"}`), b.Push(ctx, `pong`), b.Flush()); err != nil {
@@ -201,6 +210,22 @@ func TestNamelessMessage(t *testing.T) {
 				t.Errorf("published to %s, want %s", got, want)
 			}
 		})
+	}
+}
+
+func TestCheckNames(t *testing.T) {
+	for spec, want := range map[string]string{
+		`{"type": "stdout"}`: "<nil>",
+		`{"type": "event", "topic": "t.{id}.{data.id}", "event_type": "{data.room ?? 'none'}"}`: "<nil>",
+		`{"type": "event", "topic": "t.{data.id}.{data.room}"}`:                                 "sink.topic has {data.room}",
+		`{"type": "event", "topic": "t", "event_type": "{data.room.name}"}`:                     "sink.event_type has {data.room.name}",
+		`{"type": "nats", "url": "nats://x", "subject": "{data.room}"}`:                         "sink.subject has",
+		`{"type": "redis", "url": "redis://x", "stream": "{tag}.{data.room}"}`:                  "sink.stream has",
+		`{"type": "redis", "url": "redis://x", "channel": "{data.room}"}`:                       "sink.channel has",
+	} {
+		if err := readSpec(t, spec).CheckNames([]byte(`{"id": "KEY", "removed": true}`)); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %s", spec, err, want)
+		}
 	}
 }
 

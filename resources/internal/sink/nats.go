@@ -71,7 +71,7 @@ type natsTarget struct {
 	chainConfirmed               bool // the stream has shown that it supports chains
 }
 
-func (t *natsTarget) findName() *nameTemplate { return &t.subject }
+func (t *natsTarget) listNames() []*nameTemplate { return []*nameTemplate{&t.subject} }
 
 func (t *natsTarget) close() { t.conn.Close() }
 

@@ -99,7 +99,7 @@ type redisTarget struct {
 	visited []*pool.Share[redisServer, *sharedConn]
 }
 
-func (t *redisTarget) findName() *nameTemplate { return &t.name }
+func (t *redisTarget) listNames() []*nameTemplate { return []*nameTemplate{&t.name} }
 
 // switchServer directs further messages to the cluster member at addr, or to the server in the spec if addr is empty.
 func (t *redisTarget) switchServer(addr string, asking bool) {

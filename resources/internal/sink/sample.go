@@ -12,22 +12,27 @@ import (
 // wrapped sink does, and adds them to the report.
 type sampleSpec struct {
 	targetSpec
-	run  *sample.Run
-	set  *Set
-	name nameTemplate // zero if the sink has no subject, stream, channel or topic
+	run *sample.Run
+	set *Set
+
+	name      nameTemplate // zero if the sink has no subject, stream, channel or topic
+	eventType nameTemplate // zero unless the sink is event
 }
 
 func (s *sampleSpec) open(set *Set) target {
 	s.set = set
 	if named, ok := s.targetSpec.(interface{ compileName() nameTemplate }); ok {
 		s.name = named.compileName()
-		s.name.members = nil // a failing expression is shown with the whole message
-		s.run.Observe(map[string]any{"sink": s.name})
 	}
+	if spec, ok := s.targetSpec.(*eventSpec); ok {
+		s.eventType = spec.compileType()
+	}
+	s.name.members, s.eventType.members = nil, nil // a failing expression is shown with the whole message
+	s.run.Observe(map[string]any{"sink": s.name, "sink.event_type": s.eventType})
 	return s
 }
 
-func (s *sampleSpec) findName() *nameTemplate { return &s.name }
+func (s *sampleSpec) listNames() []*nameTemplate { return []*nameTemplate{&s.name, &s.eventType} }
 
 func (s *sampleSpec) close() {}
 
@@ -45,12 +50,9 @@ func (s *sampleSpec) send(ctx context.Context, batch []Message) error {
 
 // recordMessage adds a message and its destination to the report.
 func (s *sampleSpec) recordMessage(m Message) error {
-	var name string
-	var err error
-	if s.name.syntax != nil {
-		if name, err = s.name.expand(m); err != nil {
-			return err
-		}
+	name, err := s.name.expand(m)
+	if err != nil {
+		return err
 	}
 	to, header := s.shared().Type, http.Header{}
 	body, err := s.shared().appendLines(nil, []Message{m})
@@ -60,8 +62,12 @@ func (s *sampleSpec) recordMessage(m Message) error {
 	case *receiveSpec:
 		body = m.Data
 	case *eventSpec:
+		filled, err := s.eventType.expand(m)
+		if err != nil {
+			return err
+		}
 		e := newEvent(name, m)
-		to, body = fmt.Sprintf("topic %s, event %s of type %s", e.Topic, e.ID, e.Type), e.Data
+		to, body = fmt.Sprintf("topic %s, event %s of type %s", e.Topic, e.ID, chooseType(filled, m)), e.Data
 	case *natsSpec:
 		msg, err := (&natsTarget{spec: spec, subject: s.name}).newMsg(m, name)
 		if err != nil {
