@@ -1,9 +1,11 @@
 package expr
 
 import (
-	"maps"
+	"fmt"
 	"math"
+	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/expr-lang/expr/builtin"
 	"github.com/expr-lang/expr/conf"
@@ -39,6 +41,8 @@ func adaptBuiltin(f *builtin.Function) func(...any) (any, error) {
 		return withKnownZones(exact)
 	case "keys", "values", "toPairs":
 		return withSortedMembers(f.Name, exact)
+	case "toJSON":
+		return withObjects(exact)
 	case "max", "min":
 		return withTimesAndText(f.Name, exact)
 	}
@@ -59,23 +63,38 @@ func builtinFunc(f *builtin.Function) func(...any) (any, error) {
 	return f.Func
 }
 
-// withSortedMembers makes the built-in keys, values or toPairs list an object's members by name instead of at random, so
+// withSortedMembers makes the built-in keys, values or toPairs list a map's members by name instead of at random, so
 // that items have the same order and the same hash each time.
 func withSortedMembers(function string, f func(...any) (any, error)) func(...any) (any, error) {
 	return func(args ...any) (any, error) {
-		members, isObject := args[0].(map[string]any)
-		if !isObject {
+		from := reflect.ValueOf(args[0])
+		if from.Kind() != reflect.Map {
 			return f(args...)
 		}
+		type member struct {
+			name       string
+			key, value any
+		}
+		members := make([]member, 0, from.Len())
+		for key, value := range from.Seq2() {
+			name, _ := formatKey(key.Interface()) // a key without a name, such as +Inf, comes first
+			members = append(members, member{name, key.Interface(), value.Interface()})
+		}
+		slices.SortFunc(members, func(a, b member) int {
+			if a.name == b.name { // 1 and "1"
+				return strings.Compare(fmt.Sprintf("%T %[1]v", a.key), fmt.Sprintf("%T %[1]v", b.key))
+			}
+			return strings.Compare(a.name, b.name)
+		})
 		list := make([]any, len(members))
-		for i, name := range slices.Sorted(maps.Keys(members)) {
+		for i, m := range members {
 			switch function {
 			case "keys":
-				list[i] = name
+				list[i] = m.key
 			case "values":
-				list[i] = members[name]
+				list[i] = m.value
 			default:
-				list[i] = []any{name, members[name]}
+				list[i] = []any{m.key, m.value}
 			}
 		}
 		return list, nil

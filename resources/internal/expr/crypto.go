@@ -84,14 +84,16 @@ func encodeDigest(sum []byte, as string) (string, error) {
 // addJWTFunc adds jwt(key, claims) and jwt(key, claims, header), for services that require a token signed by the client
 // (RFC 7519). The type of a private key selects the algorithm. Any other string is an HS256 secret.
 func addJWTFunc(c *conf.Config) {
-	text, object := reflect.TypeFor[string](), reflect.TypeFor[map[string]any]()
+	text, object, pairs := reflect.TypeFor[string](), reflect.TypeFor[map[string]any](), reflect.TypeFor[map[any]any]()
 	c.Functions["jwt"] = &builtin.Function{
 		Name: "jwt",
 		Types: []reflect.Type{
+			reflect.FuncOf([]reflect.Type{text, pairs}, []reflect.Type{text}, false),
+			reflect.FuncOf([]reflect.Type{text, pairs, object}, []reflect.Type{text}, false),
 			reflect.FuncOf([]reflect.Type{text, object}, []reflect.Type{text}, false),
 			reflect.FuncOf([]reflect.Type{text, object, object}, []reflect.Type{text}, false),
 		},
-		Func: func(args ...any) (any, error) {
+		Func: withObjects(func(args ...any) (any, error) {
 			key, isText := args[0].(string)
 			claims, isObject := args[1].(map[string]any)
 			header := map[string]any{}
@@ -102,7 +104,7 @@ func addJWTFunc(c *conf.Config) {
 				return nil, errors.New("jwt takes a key, an object of claims, and optionally an object of header fields")
 			}
 			return signJWT(key, claims, header)
-		},
+		}),
 	}
 }
 

@@ -109,7 +109,8 @@ func compileCode[E any](source string, result reflect.Kind, edit visitorFunc) (*
 }
 
 // Run evaluates the program on env, a value of the type that it was compiled for. It returns ErrTooManySteps if the
-// evaluation, or encoding its result, would exceed the step limit.
+// evaluation, or encoding its result, would exceed the step limit. The maps that the expression makes are returned as
+// objects (object.go).
 func (p *Program) Run(env any) (any, error) {
 	if p.observed != nil {
 		return p.observed(env)
@@ -121,6 +122,9 @@ func (p *Program) Run(env any) (any, error) {
 	}
 	if p.result == reflect.Interface && value != nil && isResultTooLarge(value, env) {
 		return nil, ErrTooManySteps
+	}
+	if p.result == reflect.Interface && mayMakeMaps(p.source) {
+		return convertMaps(value)
 	}
 	return value, nil
 }
