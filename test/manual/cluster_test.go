@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 	os.Setenv("ETCDCTL_COMMAND_TIMEOUT", "1m") // if a node's first read times out, its feed begins with a gap
 	for _, name := range []string{
 		"DISCORD_TOKEN", "SLACK_APP_TOKEN", "HOME_ASSISTANT_TOKEN", "TWITCH_CLIENT_ID", "TWITCH_USER_TOKEN", "OKX_KEY", "OKX_PASSPHRASE", "OKX_SECRET",
-		"COINBASE_KEY_NAME", "GRAPHQL_TOKEN", "PHOENIX_TOKEN", "GITHUB_TOKEN", "MANUAL_SECRET", "KEY_a",
+		"COINBASE_KEY_NAME", "GRAPHQL_TOKEN", "PHOENIX_TOKEN", "SOCKETIO_TOKEN", "GITHUB_TOKEN", "MANUAL_SECRET", "KEY_a",
 	} {
 		os.Setenv(name, secret)
 	}
