@@ -116,6 +116,7 @@ func (s *spec) checkDiff() error {
 	}
 	return errors.Join(
 		paging.CheckMaxRemoval(s.MaxRemoval),
+		s.Sink.CheckNames(encodeRemoval("ID")),
 		specs.WrongIf(s.ID.Empty(), "id", `is missing; emit "diff" needs the key of an entity, such as "data.id"`),
 		specs.WrongIf(!s.Cursor.Extract.Empty(), "cursor", `is given, but emit "diff" needs the whole list in each poll; remove it, or set emit to "items"`),
 		specs.WrongIf(s.Dedupe != defaults().Dedupe, "dedupe", `is given, but emit "diff" remembers an entity for as long as it is listed; remove it`),
