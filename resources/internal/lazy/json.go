@@ -15,7 +15,7 @@ func ParseJSON(text []byte, maxBody int) (any, error) {
 	if !scan.Valid(text) {
 		return nil, fmt.Errorf("read JSON: %w", json.Unmarshal(text, new(struct{})))
 	}
-	f := &Format{Document: NewDocument(text, maxBody), Parse: parseLevel, Encode: Value.Text}
+	f := &Format{Document: NewDocument(text, maxBody), Parse: parseLevel, Encode: Value.Text, isJSON: true}
 	if err := f.Document.checkJSONLimits(); err != nil {
 		return nil, fmt.Errorf("read JSON: %w", err)
 	}

@@ -59,6 +59,7 @@ type Format struct {
 	Document *Document
 	Parse    func(Value) any    // returns an object or a list, which may contain other Values
 	Encode   func(Value) []byte // returns JSON
+	isJSON   bool
 }
 
 // Defer returns the Value for a range of the document's text.
@@ -72,6 +73,9 @@ type Value struct {
 
 // Text returns the part of the document that v stands for.
 func (v Value) Text() []byte { return v.format.Document.text[v.from:v.to:v.to] }
+
+// IsJSON reports whether v.Text is valid JSON, and not another format.
+func (v Value) IsJSON() bool { return v.format.isJSON }
 
 // MarshalJSON implements json.Marshaler. Members keep their order.
 func (v Value) MarshalJSON() ([]byte, error) { return v.format.Encode(v), nil }

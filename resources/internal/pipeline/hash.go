@@ -6,9 +6,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash"
-	"maps"
 	"slices"
 	"strconv"
+	"strings"
+	"sync"
+	"unsafe"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/resources/internal/expr"
@@ -36,42 +38,124 @@ type Omission interface {
 // HashWithout is HashValue for v without some members. It fails if v can't be encoded as JSON. The hashes are stored, so
 // they must not change between releases.
 func HashWithout(v any, omitted Omission) (string, error) {
-	h := hasher{sum: sha256.New(), pending: make([]byte, 0, 256), reparses: omitted != nil}
+	h := hashers.Get().(*hasher)
+	h.sum.Reset()
+	h.reparses, h.err = omitted != nil, nil
 	h.addValue(v, omitted)
-	h.sum.Write(h.pending)
-	return hex.EncodeToString(h.sum.Sum(nil)[:16]), h.err
+	h.flush()
+	sum, err := hex.EncodeToString(h.sum.Sum(h.pending)[:16]), h.err
+	if cap(h.pending) <= 2*maxPending && cap(h.members) <= maxPending {
+		hashers.Put(h)
+	}
+	return sum, err
 }
 
-// hasher hashes the result of expr.Canonical piece by piece, without having it or the parsed value in memory.
+// maxPending is the number of bytes that a hasher collects before it hashes them.
+const maxPending = 4 << 10
+
+var hashers = sync.Pool{New: func() any { return &hasher{sum: sha256.New()} }}
+
+// hasher hashes the result of expr.Canonical piece by piece, without having it or the parsed value in memory. A poll may
+// hash 100,000 items each time, so it reads unparsed JSON from its text, and allocates nothing for ordinary values.
 type hasher struct {
 	sum      hash.Hash
-	pending  []byte // not yet written to sum
-	reparses bool   // the types that only expressions make, such as []string, are converted into those of parsed JSON
+	pending  []byte   // not yet written to sum
+	members  []member // of the objects that are being hashed, outermost first
+	reparses bool     // the types that only expressions make, such as []string, are converted into those of parsed JSON
 	err      error
 }
 
+// member is a member of an object, with either its JSON text or its value.
+type member struct {
+	name  string
+	text  []byte
+	value any
+}
+
+func (h *hasher) flush() {
+	h.sum.Write(h.pending)
+	h.pending = h.pending[:0]
+}
+
 func (h *hasher) addValue(v any, omitted Omission) {
-	if len(h.pending) >= 4<<10 {
-		h.sum.Write(h.pending)
-		h.pending = h.pending[:0]
+	if unparsed, isLazy := v.(lazy.Value); isLazy && unparsed.IsJSON() {
+		h.addJSON(unparsed.Text(), omitted)
+		return
+	}
+	if len(h.pending) >= maxPending {
+		h.flush()
 	}
 	switch v := lazy.Open(v).(type) {
 	case map[string]any:
-		h.addObject(v, omitted)
+		first := len(h.members)
+		for name, value := range v {
+			h.members = append(h.members, member{name: name, value: value})
+		}
+		h.addObject(first, omitted)
 	case []any:
-		h.addList(v, omitted)
+		h.addList(len(v), omitted, func(i int, omitted Omission) { h.addValue(v[i], omitted) })
 	case string:
 		h.pending = scan.AppendText(h.pending, v)
 	case int:
 		h.pending = strconv.AppendInt(h.pending, int64(v), 10)
-	case nil, bool, json.Number:
-		h.pending = append(h.pending, h.encodeValue(v)...)
+	case bool:
+		h.pending = strconv.AppendBool(h.pending, v)
+	case nil:
+		h.pending = append(h.pending, "null"...)
+	case json.Number:
+		h.addNumber(string(v))
 	default:
 		if h.reparses {
 			h.addValue(expr.ParseData(h.encodeValue(v)), omitted)
 		} else {
 			h.pending = append(h.pending, h.encodeValue(v)...)
 		}
+	}
+}
+
+// addJSON is addValue for the text of a valid JSON value.
+func (h *hasher) addJSON(text []byte, omitted Omission) {
+	if len(h.pending) >= maxPending {
+		h.flush()
+	}
+	switch start := scan.AfterSpace(text, 1); text[0] {
+	case '{':
+		first := len(h.members)
+		for i := start; text[i] != '}'; {
+			name, from := scan.Unquote(text[i:scan.AfterText(text, i+1)]), scan.AfterName(text, i)
+			to := scan.AfterValue(text, from)
+			h.members, i = append(h.members, member{name: viewText(name), text: text[from:to]}), scan.AfterComma(text, to)
+		}
+		h.addObject(first, omitted)
+	case '[':
+		length := 0
+		for i := start; text[i] != ']'; i = scan.AfterComma(text, scan.AfterValue(text, i)) {
+			length++
+		}
+		h.addList(length, omitted, func(_ int, omitted Omission) {
+			end := scan.AfterValue(text, start)
+			h.addJSON(text[start:end], omitted)
+			start = scan.AfterComma(text, end)
+		})
+	case '"':
+		h.pending = scan.AppendText(h.pending, viewText(scan.Unquote(text)))
+	case 't', 'f', 'n':
+		h.pending = append(h.pending, text...)
+	default:
+		h.addNumber(viewText(text))
+	}
+}
+
+// viewText returns b as a string without a copy. No document changes while it is hashed, and the hasher keeps none.
+func viewText(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
+
+// addNumber adds a JSON number. Most are canonical as they are written, such as 7 and 21.5, but not 21.50, 1e2 or -0.
+func (h *hasher) addNumber(number string) {
+	hasPadding := strings.Contains(number, ".") && (strings.HasSuffix(number, "0") || strings.Contains(number, "0.00000"))
+	if hasPadding || number == "-0" || strings.ContainsAny(number, "eE") {
+		h.pending = append(h.pending, h.encodeValue(expr.ParseData([]byte(number)))...)
+	} else {
+		h.pending = append(h.pending, number...)
 	}
 }
 
@@ -84,34 +168,41 @@ func (h *hasher) encodeValue(v any) []byte {
 	return encoded
 }
 
-func (h *hasher) addObject(members map[string]any, omitted Omission) {
+// addObject adds the object whose members are h.members[first:], and removes those. Of equal names, the last counts.
+func (h *hasher) addObject(first int, omitted Omission) {
 	h.pending = append(h.pending, '{')
-	names := slices.AppendSeq(make([]string, 0, len(members)), maps.Keys(members))
-	slices.Sort(names)
-	separator := ""
-	for _, name := range names {
-		inner, isOmitted := omitted, false
+	end, separator := len(h.members), ""
+	slices.SortStableFunc(h.members[first:], func(a, b member) int { return strings.Compare(a.name, b.name) })
+	for i := first; i < end; i++ {
+		m, inner, isOmitted := h.members[i], omitted, false
 		if omitted != nil {
-			inner, isOmitted = omitted.EnterMember(name)
+			inner, isOmitted = omitted.EnterMember(m.name)
 		}
-		if !isOmitted {
-			h.pending, separator = append(scan.AppendText(append(h.pending, separator...), name), ':'), ","
-			h.addValue(members[name], inner)
+		if isOmitted || i+1 < end && h.members[i+1].name == m.name {
+			continue
+		}
+		h.pending, separator = append(scan.AppendText(append(h.pending, separator...), m.name), ':'), ","
+		if m.text != nil {
+			h.addJSON(m.text, inner)
+		} else {
+			h.addValue(m.value, inner)
 		}
 	}
-	h.pending = append(h.pending, '}')
+	clear(h.members[first:])
+	h.members, h.pending = h.members[:first], append(h.pending, '}')
 }
 
-func (h *hasher) addList(list []any, omitted Omission) {
+// addList adds a list, and calls addElement for each of its elements in order.
+func (h *hasher) addList(length int, omitted Omission, addElement func(i int, omitted Omission)) {
 	if omitted != nil {
-		omitted = omitted.EnterList(len(list))
+		omitted = omitted.EnterList(length)
 	}
 	h.pending = append(h.pending, '[')
-	for i, element := range list {
+	for i := range length {
 		if i > 0 {
 			h.pending = append(h.pending, ',')
 		}
-		h.addValue(element, omitted)
+		addElement(i, omitted)
 	}
 	h.pending = append(h.pending, ']')
 }

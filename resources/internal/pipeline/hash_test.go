@@ -13,6 +13,8 @@ import (
 // The hash is that of the canonical JSON, as in the stored state of every release, also for a lazy document.
 func FuzzHashValue(f *testing.F) {
 	f.Add([]byte(`{"b": [1, 2.50, 1e2, -0, 12345678901234567890, {}, [], null, true], "a<é\u2028": "\n\u007f&", "": {"x": "` + strings.Repeat("y", 5000) + `"}}`))
+	f.Add([]byte(`[21.5, 21.0, -0.0, 0.000001, 0.0000001, -0.00000012, 0.30000000000000004, 0.300000000000000041, 1E2, 1234567890123456789012.5]`))
+	f.Add([]byte(` { "a" : 1, "\u0061": [ [ ], "\ud800\/" ], "b": 2, "b": { } }`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		unparsed, err := lazy.ParseJSON(text, 0)
 		if err != nil {
