@@ -195,6 +195,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 	cache := tokens.NewCache(ctx, r.book, c)
 	defer cache.Close()
 	sc := &scope{Runner: r, ctx: ctx, claim: c, spec: s, source: from, runState: runState, sender: newSender(s, r.clients, cache, r.agent, r.host), tokens: cache}
+	r.clients.ShareToken(cache, sc.sender.poster)
 	sc.claim.Spec = nil
 	lp := newLoop(sc, sc.sender.poster.Places())
 	lp.lane.account = control.HashAccount(c.Spec)

@@ -47,6 +47,7 @@ func (c *httpClients) lastURLResponse() any {
 // newHTTPClients returns the clients that s needs, or nil if it needs none.
 func (r *Runner) newHTTPClients(s *spec, url string, cache *tokens.Cache) *httpClients {
 	if s.URLFrom == nil && !hasAuth(&s.Auth) && len(s.Requests) == 0 && s.Keepalive == nil {
+		r.clients.ShareToken(cache)
 		return nil
 	}
 	c := &httpClients{used: map[*httpclient.Poster]tokens.Access{}}
@@ -63,6 +64,7 @@ func (r *Runner) newHTTPClients(s *spec, url string, cache *tokens.Cache) *httpC
 	if k := s.Keepalive; k != nil && s.findCredentials(&k.httpCall) == &k.httpCall {
 		c.keepalive = r.clients.Open(&httpclient.Target{Endpoint: k.Endpoint}, s.Network, 0).UseTokens(cache)
 	}
+	r.clients.ShareToken(cache, c.auth, c.url)
 	return c
 }
 

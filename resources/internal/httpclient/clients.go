@@ -40,6 +40,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // The values of Target.Connection. They choose how HTTP/1.1 connections are used; HTTP/2 always reuses them.
@@ -88,6 +89,8 @@ type connSettings struct {
 // Clients holds the connection pools of a node, one for each combination of TLS, network and timeout settings. It is
 // safe for concurrent use.
 type Clients struct {
+	Tokens tokens.Registry // see ShareToken
+
 	egressGuard *egress.Guard
 	logins      limit.Servers // the token endpoints
 	asks        limit.Servers // the servers of Poster.Ask

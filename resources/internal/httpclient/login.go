@@ -91,6 +91,17 @@ var refreshField = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?i)(?:^|[?&])refresh[_-]?token=([^&\s"]+)|"` + refreshPattern + `"\s*:\s*("(?:[^"\\]|\\.)+")`)
 })
 
+// refreshLabel matches the name of a refresh token among cookies, in a form or in JSON.
+var refreshLabel = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)` + refreshPattern + `(?:=|"\s*:)`) })
+
+// hasRefreshToken reports whether credential, which auth.token has found, contains one of the known refresh tokens, or
+// anything that is named like one.
+func hasRefreshToken(credential string, known ...string) bool {
+	return refreshLabel().MatchString(credential) || slices.ContainsFunc(known, func(token string) bool {
+		return token != "" && (strings.Contains(credential, token) || strings.Contains(credential, url.QueryEscape(token)))
+	})
+}
+
 // replaceRefreshToken returns the refresh token in a URL or a body, if any, and the text with current in its place.
 func replaceRefreshToken(text, current string) (found, replaced string) {
 	for _, at := range refreshField().FindAllStringSubmatchIndex(text, -1) {
@@ -199,7 +210,7 @@ func (l *login) prepareLogin(p *Poster) (tokens.Login, error) {
 
 // requestToken logs in. The grant has the response's refresh token even if auth.token finds nothing.
 func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string) (grant tokens.Grant, err error) {
-	r, _, err := l.buildRequest(p, refreshToken)
+	r, configured, err := l.buildRequest(p, refreshToken)
 	if err != nil {
 		return grant, err
 	}
@@ -219,6 +230,7 @@ func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string
 	accepted := answer.Status/100 == 2 || answer.Status == http.StatusFound || answer.Status == http.StatusSeeOther
 	if accepted {
 		if grant = l.readGrant(answer); isUsableToken(grant.AccessToken) {
+			grant.HasRefreshToken = hasRefreshToken(grant.AccessToken, configured, refreshToken, grant.RefreshToken)
 			return grant, nil
 		}
 	}

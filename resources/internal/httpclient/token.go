@@ -28,12 +28,27 @@ func (p *Poster) UseTokens(cache *tokens.Cache) *Poster {
 		p.tokens = &tokens.Client{Cache: cache}
 	}
 	if l := p.target.Auth.login; l != nil {
-		cache.KeepFresh(l, func() (tokens.Login, error) {
-			_, prepare := p.pinSecrets()
-			return prepare()
-		})
+		cache.KeepFresh(l, p.prepareLogin)
 	}
 	return p
+}
+
+// ShareToken adds a run to c.Tokens, with the login of the first of own that has one. own are the posters for the
+// resource's own account, and may be nil. Call it once, after their UseTokens.
+func (c *Clients) ShareToken(cache *tokens.Cache, own ...*Poster) {
+	for _, p := range own {
+		if p != nil && p.target.Auth.NeedsToken() {
+			c.Tokens.Add(cache, p.prepareLogin)
+			return
+		}
+	}
+	c.Tokens.Add(cache, nil)
+}
+
+// prepareLogin returns the login for the current values of the secrets.
+func (p *Poster) prepareLogin() (tokens.Login, error) {
+	_, prepare := p.pinSecrets()
+	return prepare()
 }
 
 // obtainToken returns a valid token for the current values of the secrets.

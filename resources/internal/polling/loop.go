@@ -83,7 +83,7 @@ func (s *Set) Loop(ctx context.Context, spec *Spec, c cluster.Claim, last Last, 
 
 // UseTokens makes the polls share the tokens and secrets of the run. Call it before the first poll.
 func (l *Loop) UseTokens(cache *tokens.Cache) {
-	l.poster.UseTokens(cache)
+	l.set.o.Clients.ShareToken(cache, l.poster.UseTokens(cache))
 	l.secrets, l.connector.Secrets, l.rules = cache.Secrets, cache.Secrets, cache.Rules
 }
 

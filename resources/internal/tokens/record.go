@@ -36,6 +36,7 @@ type entry struct {
 	Ends    time.Time `json:"ends,omitzero"` // see Access.End
 	// RefreshAt is when the login of an access token is due for a background refresh.
 	RefreshAt time.Time `json:"refresh_at,omitzero"`
+	Sharing   *sharing  `json:"sharing,omitzero"`
 }
 
 // record is a resource's key below state.TokensRoot: a JSON list of entries, newest first.

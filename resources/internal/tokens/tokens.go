@@ -17,6 +17,8 @@
 //   - Such a login is repeated within seconds if its answer was lost or its account refused, and is never given up
 //     (failure.go).
 //   - An operator's retry drops the access tokens, and no refresh token (invalidate.go).
+//   - A client of the API gets only the access token of the resource's own login, and none that contains a refresh
+//     token. All clients share one login, which none of them can cancel (share.go).
 package tokens
 
 import (
@@ -74,7 +76,8 @@ type Grant struct {
 	Lifetime, RetryAfter      time.Duration // Lifetime is how long the access token is used, and may be a default
 	// The lifetimes of the two tokens, if the server or the spec states them; otherwise 0.
 	AccessLifetime, RefreshLifetime time.Duration
-	Status                          int // of the response to a refresh; 0 if none has arrived
+	Status                          int  // of the response to a refresh; 0 if none has arrived
+	HasRefreshToken                 bool // AccessToken is or contains a refresh token
 }
 
 // result is the outcome of a login, which is reused until it expires.
@@ -85,6 +88,7 @@ type result struct {
 	ends      time.Time // see Access.End
 	refreshAt time.Time // when a background refresh is due; zero for never
 	failures  *failures // nil after a success; never changed
+	sharing   *sharing  // nil after a failure, and for a token that release 0.7 has stored
 }
 
 // listFailures returns a copy of r.failures, which is zero after a success.
@@ -116,6 +120,8 @@ type Cache struct {
 	Secrets *secrets.Set
 
 	run, held context.Context
+	registry  *Registry    // nil before Registry.Add
+	shared    *sharedLogin // nil unless Registry.Add has got a login
 
 	busy   chan struct{} // a lock for record and for token requests
 	record record
@@ -149,6 +155,7 @@ func NewCache(ctx context.Context, book *state.Book, c cluster.Claim) *Cache {
 // spent token. It may be called twice.
 func (c *Cache) Close() {
 	c.stopSchedule()
+	c.stopSharing()
 	c.busy <- struct{}{}
 	defer c.unlock()
 	if !c.record.unsaved {
@@ -191,31 +198,37 @@ func (c *Cache) HasToken() bool {
 
 // Obtain returns an access token from memory, from the store or from the token endpoint.
 func (c *Cache) Obtain(ctx context.Context, l Login) (string, error) {
+	r := c.obtainResult(ctx, l)
+	if r.err != nil {
+		return "", r.err
+	}
+	return r.token, nil
+}
+
+// obtainResult is Obtain, with all that is known about the token.
+func (c *Cache) obtainResult(ctx context.Context, l Login) result {
 	defer limit.BeginDetour(ctx)()
 	if err := c.lock(ctx); err != nil {
-		return "", err
+		return result{err: err}
 	}
 	defer c.unlock()
 	last := c.findResult(l.Secret)
 	if time.Now().Before(last.expires) {
-		return last.token, last.err
+		return last
 	}
 	if err := c.synchronizeRecord(ctx); err != nil {
-		return "", err
+		return result{err: err}
 	}
 	// A stored token that was invalidated is still there if its deletion has failed.
 	next := c.findStoredResult(l)
 	if !next.isUsable() || next.token == last.token {
 		var err error
 		if next, err = c.logIn(ctx, l, last); err != nil {
-			return "", err
+			return result{err: err}
 		}
 	}
 	c.setResult(l.Secret, next)
-	if next.err != nil {
-		return "", next.err
-	}
-	return next.token, nil
+	return next
 }
 
 // logIn calls requestResult in the login's turn. The wait ends with the run, because Close waits for c.busy.
@@ -266,7 +279,7 @@ func (c *Cache) findStoredResult(l Login) result {
 	if token != "" && l.RefreshToken != "" {
 		e.fillRefreshAt()
 	}
-	return result{token: token, expires: e.Expires, ends: e.Ends, refreshAt: e.RefreshAt}
+	return result{token: token, expires: e.Expires, ends: e.Ends, refreshAt: e.RefreshAt, sharing: e.Sharing}
 }
 
 // requestResult logs in, stores the new tokens, and returns the result that follows last. It ends turn once the tokens
@@ -283,7 +296,7 @@ func (c *Cache) requestResult(ctx context.Context, l *Login, last result, turn *
 	next := newResult(l, a.Grant)
 	keepsAccess := a.err == nil && !l.Local
 	if keepsAccess {
-		c.record.put(accessToken, l.Secret, next.token, entry{Expires: next.expires.UTC(), Ends: next.ends.UTC(), RefreshAt: next.refreshAt.UTC()})
+		c.record.put(accessToken, l.Secret, next.token, entry{Sharing: next.sharing, Expires: next.expires.UTC(), Ends: next.ends.UTC(), RefreshAt: next.refreshAt.UTC()})
 	}
 	if a.hasRotated || keepsAccess {
 		defer limit.Pause(ctx)()
@@ -306,9 +319,9 @@ func newResult(l *Login, grant Grant) result {
 	findEnd := func(lifetime time.Duration) time.Time {
 		return time.Now().Add(lifetime - min(expiryMargin, lifetime/10))
 	}
-	r := result{token: grant.AccessToken, expires: findEnd(grant.Lifetime)}
+	r := result{token: grant.AccessToken, expires: findEnd(grant.Lifetime), sharing: &sharing{HasRefreshToken: grant.HasRefreshToken}}
 	if grant.AccessLifetime > 0 {
-		r.ends = findEnd(grant.AccessLifetime)
+		r.ends, r.sharing.Expiry = findEnd(grant.AccessLifetime), time.Now().Add(grant.AccessLifetime).UTC()
 	}
 	if l.RefreshToken != "" {
 		r.refreshAt = chooseRefreshTime(grant.RefreshLifetime, r.expires)
