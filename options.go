@@ -98,8 +98,8 @@ type Options struct {
 // Access is the access control of a node's HTTP API, as docs/security.md describes it for the flags of drm run. The
 // files are read again when they change, and no spec may read them.
 type Access struct {
-	// File has lines of NAME PERMISSIONS TOKEN, with the permissions read, publish, operate and put (--access-file).
-	// Without the file, no client has put.
+	// File has lines of NAME PERMISSIONS TOKEN, with the permissions read, publish, operate, put and token
+	// (--access-file). Without the file, no client has put or token.
 	File string
 	// CertFile and KeyFile are the node's certificate (--listen-cert, --listen-key). Serve then speaks TLS, and Handler
 	// refuses requests without TLS, except for health.

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -20,11 +21,14 @@ import (
 	"github.com/drm-cluster/drm/kinds"
 )
 
+const backendToken = "token-of-the-backend"
+
 // provider plays the cloud and the platform of docs/accounts.md. An account's refresh token is its name and a number.
 // Connections stay open whatever happens to their tokens.
 type provider struct {
 	*testing.T
 	node   *drm.Node
+	url    string
 	blocks []string // the JSON of the page
 
 	mu       sync.Mutex
@@ -57,7 +61,12 @@ func startProvider(t *testing.T, lifetime int) *provider {
 	for _, found := range regexp.MustCompile("(?s)```json\n(.*?)```").FindAllStringSubmatch(text, -1) {
 		p.blocks = append(p.blocks, strings.ReplaceAll(found[1], `{"from_env": "CLIENT_SECRET"}`, `"hush"`))
 	}
-	p.node = runNode(t, drm.Options{Prefix: "/" + t.Name() + "/"}, kinds.Options{})
+	access := filepath.Join(t.TempDir(), "access")
+	if err := os.WriteFile(access, []byte("backend token "+backendToken), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p.url = server.URL
+	p.node = runNode(t, drm.Options{Prefix: "/" + t.Name() + "/", Access: drm.Access{File: access}}, kinds.Options{})
 	p.putSpec("webhook", "notices", p.blocks[1])
 	return p
 }
@@ -72,8 +81,8 @@ func (p *provider) putSpec(kind, id string, objects ...string) {
 		}
 		maps.Copy(spec, members)
 	}
-	if kind == "websocket" {
-		spec["url"] = strings.Replace(spec["url"].(string), "http", "ws", 1)
+	if url, ok := spec["url"].(string); ok && kind == "websocket" {
+		spec["url"] = strings.Replace(url, "http", "ws", 1)
 		delete(spec, "stream")
 		delete(spec, "timeout")
 	}
@@ -179,9 +188,11 @@ func TestRevokedAccountsAreNoticedWhileConnected(t *testing.T) {
 	}
 }
 
+// The manual of release 0.7 gives the sink a copy of the resource's auth.
 func TestSinkGetsTheAccountsToken(t *testing.T) {
 	p := startProvider(t, 3600)
-	p.putSpec("websocket", "a", p.blocks[0], p.blocks[3])
+	auth := strings.Replace(p.findAuth("a"), "{", `{"header": "Account-Token", "prefix": "",`, 1)
+	p.putSpec("websocket", "a", p.blocks[0], fmt.Sprintf(`{"sink": {"type": "http", "url": "%s/messages", %s}}`, p.url, auth))
 	p.await("the sink has accepted a message", func() bool { return len(p.atSink) >= 2 })
 	p.change(func() {
 		if want := []string{"a/access-1", "a/access-2"}; !slices.Equal(p.atSink[:2], want) || p.issued["a"] != 2 {

@@ -100,7 +100,7 @@ func (o Options) newExtension(env node.Env) node.Extension {
 	if env.Etcd == nil {
 		all[webhook.Kind], all[trim.Kind] = etcdOnlyRunner{all[webhook.Kind]}, etcdOnlyRunner{all[trim.Kind]}
 	}
-	ext.Runners, ext.Send = all, all[websocket.Kind].(*websocket.Runner).Send
+	ext.Runners, ext.Send, ext.Token = all, all[websocket.Kind].(*websocket.Runner).Send, e.clients.Tokens.Token
 	ext.Observers = append(ext.Observers, ext.Rates.Observe, burst.Observe)
 	ext.Services = append(ext.Services, ext.Rates.Run, burst.Run, func(context.Context) error { e.etcd.startRefresh(); return nil })
 	if o.Receive != nil || o.ReceiveBatch != nil {

@@ -275,7 +275,7 @@ type httpSettings struct {
 }
 
 func (s *httpSettings) defineFlags(f *pflag.FlagSet) {
-	f.StringVar(&s.RightsFile, "access-file", "", "HTTP access control file, with lines of NAME PERMISSIONS TOKEN; the permissions are read, publish, operate and put (default: loopback clients have all but put, and others only health and metrics)")
+	f.StringVar(&s.RightsFile, "access-file", "", "HTTP access control file, with lines of NAME PERMISSIONS TOKEN; the permissions are read, publish, operate, put and token (default: loopback clients have all but put and token, and others only health and metrics)")
 	f.StringVar(&s.CertFile, "listen-cert", "", "server certificate file for --listen; enables TLS")
 	f.StringVar(&s.KeyFile, "listen-key", "", "private key file for --listen-cert")
 	f.StringVar(&s.ClientCAFile, "listen-client-ca", "", "CA file for verifying client certificates and other nodes (mutual TLS)")

@@ -68,8 +68,9 @@ type Extension struct {
 	EnsureTrim func()
 	// TopicFull is control.Config.TopicFull.
 	TopicFull func(ctx context.Context, topic string) error
-	// Send and Rates are those of server.Options.
+	// Send, Token and Rates are those of server.Options.
 	Send  func(ctx context.Context, id string, data []byte, binary bool) (epoch int64, err error)
+	Token func(context.Context, cluster.Key) (control.Token, error)
 	Rates *rates.Rates
 }
 

@@ -95,7 +95,7 @@ func (n *Node) serverOptions() server.Options {
 			},
 		},
 		Control: n.api, History: n.history, Metrics: n.metrics.Handler(), HasHandlers: n.handles.Load, ProbeStore: n.probeStore,
-		ExtraRoutes: slices.Concat(n.extension.Routes, []server.Route{n.conditionRoute()}), Send: n.extension.Send, Rates: n.extension.Rates,
+		ExtraRoutes: slices.Concat(n.extension.Routes, []server.Route{n.conditionRoute()}), Send: n.extension.Send, Token: n.extension.Token, Rates: n.extension.Rates,
 		Node: n.ID(), Version: n.cfg.Self.Version, Prefix: n.cfg.Etcd.Prefix, Environment: n.environment, Dev: n.cfg.Dev,
 		AllowedHosts: n.cfg.Hosts, Access: n.access, Log: n.log, ReadTopic: n.readTopic, Lifetime: n.lifetime,
 	}

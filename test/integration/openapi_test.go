@@ -47,6 +47,9 @@ func apiCalls(socketSpec, receiverURL string) []apiCall {
 		{"putResource", "/v1/resources/http_poll/p", fmt.Sprintf(`{"url": %q}`, receiverURL), 201},
 		{"triggerResource", "/v1/resources/http_poll/p/trigger", "", 200},
 		{"triggerResource", socket + "/trigger", "", 409},
+		{"putResource", "/v1/resources/http_poll/account", fmt.Sprintf(`{"url": %q, "auth": {"type": "login", "url": "%[1]s/token", "token": "data.token"}}`, receiverURL), 201},
+		{"getToken", "/v1/resources/http_poll/account/token", "", 200},
+		{"getToken", socket + "/token", "", 422},
 		{"pauseResource", "/v1/resources/job/pending/pause", "", 200},
 		{"resumeResource", "/v1/resources/job/pending/resume", "", 200},
 		{"testWebhook", hook + "/test", `{"type": "order.paid", "data": {}}`, 200},
@@ -91,7 +94,7 @@ type apiBody struct {
 	Content map[string]struct{ Schema *jsonschema.Schema }
 }
 
-var apiPermissions = []string{"read", "publish", "operate", "put"}
+var apiPermissions = []string{"read", "publish", "operate", "put", "token"}
 
 // apiNode is a node with all routes, and one token for each permission.
 type apiNode struct {
@@ -109,7 +112,9 @@ func TestOpenAPI(t *testing.T) {
 	}
 	w.must(os.WriteFile(access, []byte(lines), 0o600))
 	n := apiNode{w, "http://" + w.start("n1", "--dev", "--access-file", access).Address}
-	receiver := httptest.NewServer(http.NotFoundHandler())
+	mux := http.NewServeMux()
+	mux.HandleFunc("/token", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"token": "access", "expires_in": 3600}`) })
+	receiver := httptest.NewServer(mux)
 	defer receiver.Close()
 
 	for _, name := range []string{"busy", "unused"} {

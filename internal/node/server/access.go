@@ -20,7 +20,7 @@ type AccessOptions struct {
 	ClientCAFile      string // CAs of client certificates and of other nodes' server certificates
 	NodeCAFile        string // further CAs of other nodes' server certificates
 	// RightsFile is the access file, with lines of the form NAME PERMISSIONS TOKEN. Without it, a client certificate
-	// grants every permission but put. If ClientCAFile is empty too, local clients have those permissions.
+	// grants every permission but put and token. If ClientCAFile is empty too, local clients have those permissions.
 	RightsFile string
 	Delegated  bool // the program authenticates the clients, so all count as local
 	ReadOnly   bool // reject all writes, regardless of permissions
@@ -28,7 +28,7 @@ type AccessOptions struct {
 }
 
 // Access authenticates the clients of a node's HTTP port and determines their permissions. It is safe for concurrent
-// use. A nil *Access grants local clients every permission but put.
+// use. A nil *Access grants local clients every permission but put and token.
 type Access struct {
 	AccessOptions
 	accessFile *accessFile               // nil without RightsFile
@@ -255,15 +255,16 @@ const (
 	permPublish                         // publish events
 	permOperate                         // retry, send, replay, drop, test
 	permPut                             // create, change and remove resources
+	permToken                           // get the access tokens of resources
 
 	// permDefault applies without an access file. It lacks permPut, because a spec can send the node's secrets
-	// anywhere.
+	// anywhere, and permToken, which acts for every account.
 	permDefault = permRead | permPublish | permOperate
 	permNone    = permissions(0)
 )
 
 // permissionNames has the name of each permission, in bit order.
-var permissionNames = []string{"read", "publish", "operate", "put"}
+var permissionNames = []string{"read", "publish", "operate", "put", "token"}
 
 func (p permissions) String() string {
 	var names []string
@@ -280,7 +281,7 @@ func parsePermissions(words string) (r permissions, err error) {
 	for name := range strings.SplitSeq(words, ",") {
 		i := slices.Index(permissionNames, name)
 		if i < 0 { // the error omits the name, which may be a misplaced token
-			return 0, errors.New("its second word must be a list of permissions: read, publish, operate and put, with commas and no spaces between them")
+			return 0, errors.New("its second word must be a list of permissions: read, publish, operate, put and token, with commas and no spaces between them")
 		}
 		r |= 1 << i
 	}

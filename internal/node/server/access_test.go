@@ -78,6 +78,12 @@ func startSecuredNode(t *testing.T, id string, o AccessOptions, holds ...string)
 			}
 			return 7, nil
 		},
+		Token: func(ctx context.Context, key cluster.Key) (control.Token, error) {
+			if !slices.Contains(holds, key.ID) {
+				return control.Token{}, errNotHeldForTest
+			}
+			return findTestToken(ctx, key.ID)
+		},
 	})
 	stop, done := startServing(t, func(ctx context.Context) error { return Serve(ctx, access.Listen(ln), handler) })
 	t.Cleanup(func() {

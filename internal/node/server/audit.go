@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// auditRecord is the response to a write, with what the audit log says about it.
+// auditRecord is the response to a write or to a request for a token, with what the audit log says about it.
 type auditRecord struct {
 	http.ResponseWriter
 	status int
@@ -22,21 +22,28 @@ func (w *auditRecord) WriteHeader(status int) {
 // Unwrap is for http.ResponseController.
 func (w *auditRecord) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// withAuditLog returns a handler that logs each write, also one that next rejects before it reaches a route.
-func (s *server) withAuditLog(next http.Handler) http.Handler {
+// withAuditLog returns a handler that logs each write and each request for a token, also one that next rejects before
+// it reaches a route of mux.
+func (s *server) withAuditLog(mux *http.ServeMux, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var message string
 		if r.Method != http.MethodGet && r.Method != http.MethodHead && r.Method != http.MethodOptions {
+			message = "http write"
+		} else if _, pattern := mux.Handler(r); pattern == "GET "+tokenPath {
+			message = "http token"
+		}
+		if message != "" {
 			record := &auditRecord{ResponseWriter: w, status: http.StatusOK}
-			defer s.logWrite(r, record)
+			defer s.logRequest(message, r, record)
 			w = record
 		}
 		next.ServeHTTP(w, r)
 	})
 }
 
-// logWrite writes the audit log line of a write request. For a forwarded message, the forwarding node's log names the
+// logRequest writes the audit log line of a request. For a forwarded message, the forwarding node's log names the
 // original sender.
-func (s *server) logWrite(r *http.Request, w *auditRecord) {
+func (s *server) logRequest(message string, r *http.Request, w *auditRecord) {
 	if w.by == "" {
 		client, _ := s.Access.authenticate(withTLS(r)) // anonymous after an error
 		w.by = client.name
@@ -52,5 +59,5 @@ func (s *server) logWrite(r *http.Request, w *auditRecord) {
 	if node := r.Header.Get(forwardedByHeader); node != "" {
 		attrs = append(attrs, "through", node)
 	}
-	s.Log.Info("http write", attrs...)
+	s.Log.Info(message, attrs...)
 }

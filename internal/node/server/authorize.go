@@ -96,15 +96,18 @@ func (s *server) authorize(route route, r *http.Request) (principal, error) {
 	if s.Access.Secure() && r.TLS == nil {
 		client, err = principal{name: anonymousName}, errPlaintext
 	}
+	_, _, isPassword := r.BasicAuth()
 	switch {
 	case errors.Is(err, errNotLocal) && route.path == metricsPath:
 	case errors.Is(err, errNotLocal):
 		return client, err
 	case s.Access != nil && s.Access.ReadOnly && route.method != http.MethodGet:
 		return client, httpError{http.StatusForbidden, readOnlyMessage}
-	case route.permission == permPut && client.permissions&permPut == 0 && (s.Access == nil || s.Access.accessFile == nil):
-		return client, httpError{http.StatusForbidden, "changing resources needs the permission put, which only an access file grants; " +
-			"give this node an --access-file with a line such as \"backend read,put TOKEN\""}
+	case route.permission&permDefault == 0 && (s.Access == nil || s.Access.accessFile == nil):
+		return client, httpError{http.StatusForbidden, fmt.Sprintf("this request needs the permission %s, which only an access file grants; "+
+			"give this node an --access-file with a line such as \"backend read,%[1]s TOKEN\"", route.permission)}
+	case route.permission == permToken && isPassword: // a browser that has signed in sends its password with every request
+		return client, httpError{http.StatusForbidden, "this route accepts no password, and so no browser that has signed in; send Authorization: Bearer TOKEN"}
 	case err != nil, client.permissions&route.permission == 0 && client.name == anonymousName:
 		return client, httpError{http.StatusUnauthorized, cmp.Or(err, errNoCredentials).Error()}
 	case client.permissions&route.permission == 0:

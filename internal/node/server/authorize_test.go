@@ -53,7 +53,7 @@ func TestWithoutAccessControlOnlyLocalClientsAreServed(t *testing.T) {
 		s := newServer(Options{Access: access, Control: control.New(control.Config{}), Metrics: http.NotFoundHandler(), Dev: true})
 		for _, route := range s.routes() {
 			isPublic := !strings.HasPrefix(route.path, "/v1/") && route.path != "/{$}"
-			want := isPublic || c.isServed && route.permission != permPut
+			want := isPublic || c.isServed && route.permission != permPut && route.permission != permToken
 			served, answer := false, httptest.NewRecorder()
 			route.serve = func(http.ResponseWriter, *http.Request) { served = true }
 			r := withEnds(httptest.NewRequest(route.method, "/", nil), c.from, c.to)

@@ -69,6 +69,20 @@ func (c *Caller) Send(ctx context.Context, to cluster.ResourceInfo, contentType 
 	return c.roundTrip(request, to.Holder)
 }
 
+// getToken asks the holder of a resource for its access token, on behalf of the node by. Unless credential is empty, it
+// is sent in place of the caller's token.
+func (c *Caller) getToken(ctx context.Context, from cluster.ResourceInfo, credential, by string) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, from.HolderURL()+"/v1/resources/"+from.Key.String()+"/token", nil)
+	if err != nil {
+		return nil, err
+	}
+	if credential != "" {
+		request.Header.Set("Authorization", "Bearer "+credential)
+	}
+	request.Header.Set(forwardedByHeader, by)
+	return c.roundTrip(request, from.Holder)
+}
+
 // Read sends a GET request for path, which may include a query, to a node, and decodes the JSON response into the value
 // into. by is the ID of the forwarding node, or empty.
 func (c *Caller) Read(ctx context.Context, node cluster.Node, path, by string, into any) error {
@@ -159,14 +173,14 @@ func (r *ResponseError) Error() string {
 	return fmt.Sprintf("node %s responded: %s", r.Node, r.Message)
 }
 
-// roundTrip sends request to a node, with the caller's token.
+// roundTrip sends request to a node, with the caller's token unless the request has one.
 func (c *Caller) roundTrip(request *http.Request, node string) (*http.Response, error) {
 	request.Host = node // a node always accepts its ID as the host, whatever its address
 	token := c.Token
 	if c.node != nil {
 		token = c.node.nodeToken()
 	}
-	if token != "" {
+	if token != "" && request.Header.Get("Authorization") == "" {
 		request.Header.Set("Authorization", "Bearer "+token)
 	}
 	if c.node != nil && c.node.offline {

@@ -74,6 +74,9 @@ func (s *server) methodNotAllowed(served []string) http.HandlerFunc {
 	}
 }
 
+// noRouteMessage begins the error for an unknown path, also in release 0.7.
+const noRouteMessage = "there is nothing at"
+
 // notFound responds with 404 and a hint at the right path.
 func (s *server) notFound(w http.ResponseWriter, r *http.Request) {
 	hint := "GET / lists the routes"
@@ -81,7 +84,7 @@ func (s *server) notFound(w http.ResponseWriter, r *http.Request) {
 		kind, _, _ = strings.Cut(kind, "/")
 		hint = "a resource is at /v1/resources/KIND/ID, and those of a kind at /v1/resources?kind=" + kind
 	}
-	s.writeError(w, httpError{http.StatusNotFound, fmt.Sprintf("there is nothing at %s; %s", r.URL.Path, hint)})
+	s.writeError(w, httpError{http.StatusNotFound, fmt.Sprintf("%s %s; %s", noRouteMessage, r.URL.Path, hint)})
 }
 
 // denyCrossOrigin responds with 403 to a write from a page of another origin.

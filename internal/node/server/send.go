@@ -7,10 +7,8 @@ import (
 	"fmt"
 	"io"
 	"mime"
-	"net"
 	"net/http"
 	"strconv"
-	"time"
 	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -20,15 +18,8 @@ import (
 const (
 	// maxSending limits concurrent send requests, whose bodies are held in memory.
 	maxSending = 64
-	// sendTimeout limits one send request, including forwarding to another node.
-	sendTimeout = 10 * time.Second
 	// maxMessageBytes is the maximum size of a message.
 	maxMessageBytes = 1 << 20
-	// maxResponseBytes limits the headers, and an error or send response, that are read from another node.
-	maxResponseBytes = 64 << 10
-	// forwardedByHeader names the node that has forwarded a request. Such a request is not forwarded again, because two
-	// nodes with different views would forward it in a loop.
-	forwardedByHeader = "Drm-Forwarded-By"
 	// webSocketKind is the only kind whose resources can send.
 	webSocketKind = "websocket"
 )
@@ -57,7 +48,7 @@ func (s *server) serveSend(w http.ResponseWriter, r *http.Request) {
 		s.writeError(w, httpError{http.StatusTooManyRequests, "too many concurrent send requests; try again in a second"})
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), sendTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), forwardTimeout)
 	defer cancel()
 	m, err := readMessage(w, r)
 	if err != nil {
@@ -111,51 +102,15 @@ func readMessage(w http.ResponseWriter, r *http.Request) (m outgoingMessage, err
 
 // forwardMessage forwards m to the node that holds its resource, and relays that node's response.
 func (s *server) forwardMessage(ctx context.Context, w http.ResponseWriter, r *http.Request, m outgoingMessage) {
-	info, err := s.findRemoteHolder(ctx, m.key)
-	if err != nil {
-		s.writeError(w, err)
-		return
-	}
-	response, err := s.peers.Send(ctx, info, r.Header.Get("Content-Type"), m.data, s.Node)
-	if dial := (*net.OpError)(nil); errors.As(err, &dial) && dial.Op == "dial" {
-		s.writeError(w, fmt.Errorf("call node %s, which holds %s, at %s: %w", info.Holder, m.key, info.Address, err))
-		return
-	}
-	var body []byte
-	if err == nil {
-		defer response.Body.Close()
-		body, err = io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
-	}
-	if err != nil {
-		s.writeError(w, httpError{http.StatusBadGateway, fmt.Sprintf("node %s did not respond; the message may have been sent: %v", info.Holder, err)})
-		return
-	}
-	if isDenial(response.StatusCode) && !bytes.Contains(body, []byte(readOnlyMessage)) { // the client's credentials are fine
-		s.writeError(w, httpError{http.StatusServiceUnavailable, fmt.Sprintf("node %s holds %s, and responded %s to node %s; %s, or send to node %[1]s directly",
-			info.Holder, m.key, response.Status, s.Node, CredentialsRemedy)})
-		return
-	}
-	for _, name := range []string{"Content-Type", "Retry-After"} {
-		if value := response.Header.Get(name); value != "" {
-			w.Header().Set(name, value)
-		}
-	}
-	w.WriteHeader(response.StatusCode)
-	w.Write(body) //nolint:errcheck // fails only if the client is gone
-}
-
-// findRemoteHolder returns the resource key if another node with an HTTP address holds it, and otherwise an error.
-func (s *server) findRemoteHolder(ctx context.Context, key cluster.Key) (cluster.ResourceInfo, error) {
-	info, known, err := s.findResource(ctx, key)
+	answer, err := s.callHolder(ctx, m.key, "the message may have been sent", func(info cluster.ResourceInfo) (*http.Response, error) {
+		return s.peers.Send(ctx, info, r.Header.Get("Content-Type"), m.data, s.Node)
+	})
 	switch {
 	case err != nil:
-		return info, err
-	case !known:
-		return info, s.resourceNotFound(key)
-	case info.Holder == "" || info.Holder == s.Node:
-		return info, httpError{http.StatusServiceUnavailable, fmt.Sprintf("no node is running %s; see GET /v1/resources/%s for the reason", key, key)}
-	case info.Address == "":
-		return info, httpError{http.StatusServiceUnavailable, fmt.Sprintf("node %s holds %s, but has published no HTTP address", info.Holder, key)}
+		s.writeError(w, err)
+	case isDenial(answer.StatusCode) && !bytes.Contains(answer.body, []byte(readOnlyMessage)):
+		s.writeError(w, answer.newDenial(s.Node, CredentialsRemedy))
+	default:
+		answer.relay(w)
 	}
-	return info, nil
 }

@@ -1,8 +1,8 @@
 // Package server implements a node's HTTP API, health probes and metrics endpoint, and a client for them.
 //
-// Any node can respond for the whole cluster, because every node's view covers all of it. A GET changes nothing. Access
-// controls which client may use which route, and hostCheck protects against DNS rebinding. openapi.json describes every
-// route.
+// Any node can respond for the whole cluster, because every node's view covers all of it. A GET changes nothing,
+// except that one for a token may refresh it. Access controls which client may use which route, and hostCheck protects
+// against DNS rebinding. openapi.json describes every route.
 //
 // Revisions and epochs have 64 bits and are encoded as decimal strings, as in etcd's own JSON, because JavaScript and
 // jq would silently round large numbers. Clients should compare them as integers. All other numbers are small.
@@ -40,6 +40,8 @@ type Options struct {
 	ExtraRoutes []Route
 	// Send is the Send method of a *websocket.Runner. If it is nil, the send route is not served.
 	Send func(ctx context.Context, id string, data []byte, binary bool) (epoch int64, err error)
+	// Token is the Token method of a *tokens.Registry. If it is nil, the node holds no resource with a login.
+	Token func(context.Context, cluster.Key) (control.Token, error)
 	// Rates measures the activity of this node's resources. It may be nil.
 	Rates *rates.Rates
 	// Trouble returns an error, with advice, while the store is reachable but unusable, and nil otherwise.
@@ -63,7 +65,7 @@ type Options struct {
 	// AllowedHosts are additional names that the Host header may have, each with or without a port. A name with a
 	// leading dot matches all its subdomains. localhost and IP addresses are always allowed.
 	AllowedHosts []string
-	Access       *Access      // access control; if nil, local clients have every permission but put
+	Access       *Access      // access control; if nil, local clients have every permission but put and token
 	Log          *slog.Logger // if nil, nothing is logged
 }
 
@@ -125,6 +127,9 @@ func newServer(o Options) *server {
 	if s.HasHandlers == nil {
 		s.HasHandlers = func() bool { return true }
 	}
+	if s.Token == nil {
+		s.Token = func(context.Context, cluster.Key) (control.Token, error) { return control.Token{}, control.ErrNotHeld }
+	}
 	if s.Lifetime == nil {
 		s.Lifetime = context.Background()
 	}
@@ -167,7 +172,7 @@ func (s *server) newHandler(routes []route) http.Handler {
 		}
 		handler = newHostCheck(append([]string{s.Node}, s.AllowedHosts...), handler)
 	}
-	return s.withAuditLog(withSecurityHeaders(handler))
+	return s.withAuditLog(mux, withSecurityHeaders(handler))
 }
 
 type server struct {
@@ -220,6 +225,7 @@ func (s *server) routes() []route {
 		{"POST", "/v1/resources/{kind}/{id}/retry", "retry a failing or failed resource now, or run a finished one again", s.jsonHandler(s.retryResource), permOperate},
 		{"POST", "/v1/resources/{kind}/{id}/pause", "stop a resource, and keep its spec and state; If-Match", s.pauseHandler(true), permOperate | permPut},
 		{"POST", "/v1/resources/{kind}/{id}/resume", "run a paused resource again; If-Match", s.pauseHandler(false), permOperate | permPut},
+		{"GET", tokenPath, "the current access token of a resource's login, and its expiry", s.serveToken, permToken},
 		{"GET", "/v1/events/{topic}", "the last events of a topic, or those after a position; ?after= ?limit=", s.serveEvents, permRead},
 		{"POST", "/v1/events/{topic}", "publish an event, or a batch of CloudEvents; responds once etcd has stored it", s.servePublish, permPublish},
 		{"GET", "/v1/resources/{kind}/{id}/explain", "explain a resource's placement, node by node", s.loopHandler(s.explainPlacement), permRead},
