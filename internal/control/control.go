@@ -25,7 +25,7 @@
 //	                                     legacy.go    digests and schedules of earlier releases
 //	                                     limit.go     parsing --limit
 //	                                     states.go    the states of connections and polls
-//	                                     send.go      why a message was not sent on a websocket
+//	                                     holder.go    what only a holder answers: sends and access tokens
 //	                                     etcd.go      a Client with its own connection
 //
 // Schedules have a stored record (schedule_record.go, once_record.go) and one report (schedule_report.go).
