@@ -1,6 +1,7 @@
 package kinds_test
 
 import (
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -66,7 +67,7 @@ func startProvider(t *testing.T, lifetime int) *provider {
 		t.Fatal(err)
 	}
 	p.url = server.URL
-	p.node = runNode(t, drm.Options{Prefix: "/" + t.Name() + "/", Access: drm.Access{File: access}}, kinds.Options{})
+	p.node = runNode(t, drm.Options{Prefix: "/accounts/" + rand.Text() + "/", Access: drm.Access{File: access}}, kinds.Options{})
 	p.putSpec("webhook", "notices", p.blocks[1])
 	return p
 }

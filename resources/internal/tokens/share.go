@@ -123,8 +123,11 @@ func (c *Cache) joinFetch(l Login) *fetch {
 		f.result = c.obtainShared(ctx, l)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if f.retryAt = time.Now().Add(minRefusalDelay); f.result.err == nil {
+		f.retryAt = time.Now().Add(minRefusalDelay)
+		if f.result.err == nil {
 			c.shared.fetch = nil
+		} else if c.closed {
+			f.result.err = control.ErrNotHeld
 		}
 	}()
 	return f

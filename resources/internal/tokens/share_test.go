@@ -13,6 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/resources/internal/fence"
 )
 
 // newRegistry returns a Registry with one run.
@@ -68,33 +69,30 @@ func TestClientsShareOneRefresh(t *testing.T) {
 
 // The client hangs up before the refresh has a connection, and the run is closed before it has an answer.
 func TestRefreshOutlivesItsClient(t *testing.T) {
-	a := newAccount(t)
-	client, hangUp := context.WithCancel(t.Context())
-	left, sent := make(chan struct{}), make(chan struct{})
-	c, l := a.startRun(), a.makeLogin("one")
-	issue := l.Request
-	l.Request = func(ctx context.Context, current string) (Grant, error) {
-		hangUp()
-		<-left
-		httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{})
-		close(sent)
-		grant, err := issue(ctx, current)
-		if ctx.Err() != nil {
-			return Grant{}, ctx.Err()
+	synctest.Test(t, func(t *testing.T) {
+		c := NewCache(t.Context(), nil, cluster.Claim{})
+		r := newRegistry(c, Login{RefreshToken: "first", Request: func(ctx context.Context, _ string) (Grant, error) {
+			time.Sleep(2 * time.Second)
+			httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{})
+			if err := fence.Wait(ctx, 2*time.Second); err != nil {
+				return Grant{}, err
+			}
+			return Grant{AccessToken: "access", RefreshToken: "second", Lifetime: time.Hour}, nil
+		}})
+		client, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := r.Token(client, cluster.Key{}); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, want the client's timeout", err)
 		}
-		return grant, err
-	}
-	r := newRegistry(c, l)
-	if _, err := r.Token(client, a.key); !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v, want the client's cancellation", err)
-	}
-	close(left)
-	<-sent
-	c.Close()
-	if _, err := r.Token(t.Context(), a.key); !errors.Is(err, control.ErrNotHeld) || len(r.runs) > 0 {
-		t.Errorf("after Close: got %v and %d runs, want ErrNotHeld and none", err, len(r.runs))
-	}
-	a.wantToken(a.startRun(), "edited", "access-2")
+		time.Sleep(2 * time.Second)
+		c.Close()
+		if got, _ := c.record.get(refreshToken, "first"); got != "second" {
+			t.Errorf("the record has the refresh token %q, want the rotated one", got)
+		}
+		if _, err := r.Token(t.Context(), cluster.Key{}); !errors.Is(err, control.ErrNotHeld) || len(r.runs) > 0 {
+			t.Errorf("after Close: got %v and %d runs, want ErrNotHeld and none", err, len(r.runs))
+		}
+	})
 }
 
 // A stopping run still gives out its token, but spends no refresh token. One that has lost its claim gives out nothing.
