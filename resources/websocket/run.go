@@ -106,6 +106,9 @@ func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, err
 		config.OnSettled, config.FindPlace = sock.resume.markSettled, sock.resume.findCheckpoint
 		config.IsReplaySure = func() bool { return sock.acks != nil || sock.resume.canReplay(spec) }
 	}
+	if spec.hasSnapshot() {
+		config.OnOvertaken = sock.renewSnapshot
+	}
 	sock.feed = r.kind.Open(ctx, c, config)
 	sock.connector = sock.feed.NewConnector(&spec.Reconnect, c.Past)
 	sock.httpClients = r.newHTTPClients(spec, sock.url, sock.feed.Tokens)

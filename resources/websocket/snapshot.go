@@ -107,6 +107,14 @@ func (s *session) queueSnapshots() error {
 	return nil
 }
 
+// renewSnapshot ends the connection after the sink has got messages out of order, so that a snapshot corrects its state.
+// Without a connection, the next one does that anyway.
+func (sock *socket) renewSnapshot() {
+	if s := sock.live.Load(); s != nil {
+		s.abort(newFailure(pipeline.RetryBackoff, "the sink has accepted a rejected message after a later one, so it gets a new snapshot"))
+	}
+}
+
 // nextAt returns when queueSnapshots stops waiting, or the zero time. w may be nil.
 func (w *snapshots) nextAt() time.Time {
 	if w == nil {

@@ -3,6 +3,7 @@ package websocket
 import (
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"strings"
@@ -203,7 +204,7 @@ func TestBackfillFromTheCursor(t *testing.T) {
 		w.WriteHeader(statuses[n-1])
 		fmt.Fprintf(w, `{"since":%q}`, r.FormValue("since"))
 	})
-	h := startWithState(t, server.spec(socketURL + `"resume": {"capture": {"n": "data.n"}, "invalid_when": "status == 410"},
+	h := startWithState(t, server.spec(socketURL+`"resume": {"capture": {"n": "data.n"}, "invalid_when": "status == 410"},
 		"subscribe_http": [{"url": "http://HOST/events?since=${resume.n ?? ''}", "method": "GET", "deliver": true}]`))
 	h.expectStream(`{"since":""}`, `{"n":1}`)
 	hangUp <- struct{}{}
@@ -222,4 +223,35 @@ func TestSnapshotFollowsAnEndedSubscription(t *testing.T) {
 	}, func(n int, w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, n) })
 	h := start(t, "", server.spec(socketURL+snapshotField+`, "subscribe": ["a"], "control": [{"when": "data == 'ended'", "do": "resubscribe"}]`))
 	h.expectStream("1", `"ended"`, "gap", "2")
+}
+
+// A sink that rejects a message gets later ones as probes, and may then accept the rejected one last.
+func TestSnapshotFollowsMessagesOutOfOrder(t *testing.T) {
+	t.Parallel()
+	var isRepaired atomic.Bool
+	var snapshots atomic.Int32
+	accepted := make(chan string, 10)
+	server := serveSnapshots(t, func(n int, conn *websocket.Conn) {
+		if n == 1 {
+			writeTexts(conn, `"open"`, `"locked"`)
+		}
+		_ = readUntilClosed(conn)
+	}, func(_ int, w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/state" {
+			fmt.Fprint(w, snapshots.Add(1))
+			return
+		}
+		body, _ := io.ReadAll(r.Body)
+		if isRepaired.CompareAndSwap(false, string(body) == `"locked"`); string(body) == `"open"` && !isRepaired.Load() {
+			w.WriteHeader(http.StatusBadRequest)
+			return
+		}
+		accepted <- string(body)
+	})
+	start(t, "", server.spec(socketURL+snapshotField+`, "emit_gaps": false, "sink": {"type": "http", "url": "http://HOST/sink", "format": "raw"}`))
+	for _, want := range []string{"1", `"locked"`, `"open"`, "2"} {
+		if got := receive(t, accepted, "the sink lacks "+want); got != want {
+			t.Fatalf("the sink has accepted %s, want %s", got, want)
+		}
+	}
 }

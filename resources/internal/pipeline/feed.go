@@ -56,10 +56,12 @@ type Config struct {
 	// Address is the attribute that names the source in the log.
 	Address slog.Attr
 	// Acks and OnSettled are told of the sink's progress. OnLost is told of positions that have only a gap, before they
-	// are settled. All are optional. The functions must neither block nor call the Feed.
-	Acks      *Acks
-	OnSettled func(position uint64)
-	OnLost    func(first, last uint64)
+	// are settled, and OnOvertaken that the sink has got messages out of order. All are optional. The functions must
+	// neither block nor call the Feed.
+	Acks        *Acks
+	OnSettled   func(position uint64)
+	OnLost      func(first, last uint64)
+	OnOvertaken func()
 	// FindPlace, if set, returns the place in the source after a position. A run that gets this one's buffer continues
 	// there, so that the source doesn't repeat those messages; see Feed.InheritedPlace.
 	FindPlace func(position uint64) any

@@ -108,6 +108,13 @@ func (o *owner) DeadLettered(reason error) {
 	(*Feed)(o).Warn(fmt.Errorf("messages went to sink.dead_letter.topic: %w", reason))
 }
 
+// Overtaken implements sink.Owner.
+func (o *owner) Overtaken() {
+	if o.config.OnOvertaken != nil {
+		o.config.OnOvertaken()
+	}
+}
+
 // Report implements sink.Owner. It logs a blocked sink at most once per troubleDuration.
 func (o *owner) Report(c cluster.Condition) {
 	o.sinkFails.Store(c.State == control.StateSinkBlocked && !errors.Is(c.Err, limit.ErrSlow))

@@ -54,6 +54,8 @@ type Owner[T any] interface {
 	Abandoned(*RefusedError)
 	// DeadLettered is called with the reason when messages have become dead letters.
 	DeadLettered(error)
+	// Overtaken is called when the sink has accepted a message that it had rejected, after a later one.
+	Overtaken()
 	// MayBlock reports whether Sent may block. If not, Origin, Fill and Sent may be called with the Buffer locked, and
 	// Fill more than once for an item, which it must not skip.
 	MayBlock() bool

@@ -22,6 +22,7 @@ func (idleOwner[T]) Sent(uint64)                        {}
 func (idleOwner[T]) Since(_ *T, at time.Time) time.Time { return at }
 func (idleOwner[T]) Lost(_, _ uint64)                   {}
 func (idleOwner[T]) Abandoned(*RefusedError)            {}
+func (idleOwner[T]) Overtaken()                         {}
 func (idleOwner[T]) DeadLettered(error)                 {}
 func (idleOwner[T]) MayBlock() bool                     { return true }
 func (idleOwner[T]) DescribeBacklog() stall.Backlog     { return stall.Backlog{} }

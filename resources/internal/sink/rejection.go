@@ -83,6 +83,9 @@ func (d *delivery[T]) offerMessages(ctx context.Context, messages []Message) err
 		}
 		bad = append(bad, again...)
 	}
+	if countData(bad) < countData(d.rejected[:judged]) {
+		d.owner.Overtaken()
+	}
 	undecided := d.rejected[judged:]
 	if err := d.abandonMessages(ctx, bad, true); err != nil {
 		return err
