@@ -1,8 +1,25 @@
 // Command platform keeps a websocket open for each customer's account, publishes what arrives, and calls each
 // subscriber's webhook once per event. Connections and webhooks are spread over all running copies, and fail over.
-// docs/platform.md shows how to try it.
 //
-// The HTTP API has no authentication: keep it behind your own.
+// Run each of these in a terminal of its own, and ignore the warning that node-1 has no Receive callback:
+//
+//	drm dev --nodes 1    # etcd, and a provider that sends a tick every second
+//	drm receive --secret whsec_LxQtXnhGFa/lkwFMZ5ptKDX7fVO4ePVa
+//	go run ./examples/platform -loopback -listen 127.0.0.1:8001
+//	go run ./examples/platform -loopback -listen 127.0.0.1:8002
+//
+// Then add a subscriber, and link an account. DELETE on the same paths undoes each.
+//
+//	curl -X PUT 127.0.0.1:8001/accounts/acme/subscribers/crm -d '{"url": "http://127.0.0.1:9000/",
+//	  "probe": "http://127.0.0.1:9000/seen/{id}", "secret": "whsec_LxQtXnhGFa/lkwFMZ5ptKDX7fVO4ePVa"}'
+//	curl -X PUT 127.0.0.1:8002/accounts/acme -d '{"token": "the-customers-token"}'
+//
+// An event arrives once, also if a copy dies, given a provider that replays from the cursor, an id in each message, and
+// a subscriber that answers probes. If your provider can't replay, remove resume from newAccountSpec. Put your own code
+// into publishMessage; main_test.go checks it in memory.
+//
+// The HTTP API has no authentication: keep it behind your own. Drop -loopback in production, so that a subscriber's URL
+// can reach only public addresses.
 package main
 
 import (

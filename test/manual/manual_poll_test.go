@@ -28,6 +28,15 @@ var pollScenarios = scenarios{
 			<item><guid>c</guid><title>Empty</title><pubDate/></item></channel></rss>`)
 		s.expectData(`{"title":"Hello","published":"2026-11-24T08:15:00Z"}`, `{"title":"Undated","published":null}`, `{"title":"Empty","published":null}`)
 	},
+	"Keep a list in sync: added, changed, removed": func(s *stage) {
+		s.put("http_poll")
+		s.expectRequest("GET /devices").respond(`{"devices":[{"id":1,"last_seen":1},{"id":2,"last_seen":1}]}`)
+		s.expectEvents("type", "drm.http_poll.added", "drm.http_poll.added")
+		s.expectRequest("GET /devices").respond(`{"devices":[{"id":1,"last_seen":2},{"id":2,"last_seen":2,"on":true}]}`)
+		s.expectEvents("subject", "2")
+		s.expectRequest("GET /devices").respond(`{"devices":[{"id":2,"last_seen":3,"on":true}]}`)
+		s.expectData(`{"id":"1","removed":true}`)
+	},
 	"CSV files": func(s *stage) {
 		s.put("http_poll")
 		s.expectRequest("GET /prices.csv").respond("sku,Unit price\n007,1.50\n")
@@ -80,7 +89,7 @@ var pollRecipeScenarios = scenarios{
 		for _, row := range []string{"007,1.50,9", "007,1.50,8", "007,1.75,7"} {
 			s.expectRequest("GET /prices.csv").respond("sku,Unit price,stock\n" + row + "\n")
 		}
-		s.expectData(`{"sku":"007","Unit price":"1.50","stock":"9"}`, `{"sku":"007","Unit price":"1.75","stock":"7"}`)
+		s.expectData(`{"sku":"007","price":"1.50"}`, `{"sku":"007","price":"1.75"}`)
 	},
 	"Offset and limit": func(s *stage) {
 		s.put("http_poll")

@@ -32,6 +32,19 @@ var websocketScenarios = scenarios{
 		s.expectRequest("PUT /sessions/k1").expectHeader("Authorization", "Bearer hush").respond("")
 		s.expectData("hello")
 	},
+	"Fetch a snapshot after each connect": func(s *stage) {
+		s.put("websocket")
+		for _, gaps := range [][]string{nil, {"drm.websocket.gap"}} {
+			c := s.expectSocket("/ws")
+			c.expectMessage(`{"op":"subscribe"}`)
+			c.send(`{"op":"subscribed"}`)
+			c.send(`{"id":1,"on":true}`)
+			s.expectRequest("GET /devices").expectHeader("Authorization", "Bearer hush").respond(`{"devices":[{"id":1}]}`)
+			s.expectEvents("type", gaps...)
+			s.expectData(`{"devices":[{"id":1}]}`, `{"id":1,"on":true}`)
+			c.hangUp()
+		}
+	},
 	"Send pings as messages": func(s *stage) {
 		s.put("websocket", `"25s"`, `"100ms"`)
 		c := s.expectSocket("/ws")
