@@ -23,7 +23,8 @@ type table struct {
 	format    lazy.Format
 	header    csvRow
 	names     []string
-	namesSize int // the JSON of a row without its values
+	namesSize int    // the JSON of a row without its values
+	namesHash uint64 // of names, without which the text of a row says nothing
 
 	lengths      map[int]bool // the numbers of cells that rows have
 	hasEmptyRows bool         // between the rows
@@ -35,6 +36,7 @@ type table struct {
 func newTable(file *csvFile, header csvRow) *table {
 	t := &table{rows: []any{}, file: file, header: header, names: nameColumns(header.cells), lengths: map[int]bool{}}
 	t.format = lazy.Format{Document: file.document, Parse: t.parseRow, Encode: func(v lazy.Value) []byte { return t.appendRow(nil, v) }}
+	t.namesHash = hashKey(shortHash(t.names...))
 	for _, name := range t.names[:header.width] {
 		t.namesSize += len(`"":""`) + len(name)
 	}

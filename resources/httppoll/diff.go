@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"net/http"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/resources/internal/lazy"
 	"github.com/drm-cluster/drm/resources/internal/paging"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
@@ -50,8 +52,8 @@ type diffPass struct {
 
 // listedEntity is an item of a page.
 type listedEntity struct {
-	hash       uint64
-	isExcluded bool // by filter
+	hash, textHash uint64 // see entity
+	isExcluded     bool   // by filter
 }
 
 // stagedChange is a change that waits to be stored, and its message.
@@ -83,14 +85,33 @@ func (d *delivery) identifyEntities(p *page) error {
 				cmp.Or(idErr, fmt.Errorf("the result of id is missing, or has more than %d bytes", maxKeyLen))))
 			continue
 		}
-		hash, err := d.spec.hashValue(item)
-		if err != nil {
+		p.ids[i] = key
+		if p.entities[i], err = d.hashEntity(p, key, item); err != nil {
 			return err
 		}
-		p.ids[i] = key
-		p.entities[i].hash, _ = strconv.ParseUint(hash[:16], 16, 64)
 	}
 	return nil
+}
+
+var textSeed = maphash.MakeSeed()
+
+// hashEntity returns the hashes of an item of p. Most items are written exactly as in the last list. The hash of their
+// text shows that in 0.1 µs, where that of their content takes 3 µs.
+func (d *delivery) hashEntity(p *page, key string, item any) (listed listedEntity, err error) {
+	if v, isLazy := item.(lazy.Value); isLazy && v.IsJSON() {
+		listed.textHash = maphash.Bytes(textSeed, v.Text())
+	} else if isLazy && p.table != nil {
+		listed.textHash = maphash.Bytes(textSeed, v.Text()) ^ p.table.namesHash
+	}
+	if e := d.store.entities.byKey[key]; e != nil && e.textHash == listed.textHash && e.textHash != 0 {
+		listed.hash = e.Hash
+		return listed, nil
+	}
+	hash, err := d.spec.hashValue(item)
+	if err == nil {
+		listed.hash, err = strconv.ParseUint(hash[:16], 16, 64)
+	}
+	return listed, err
 }
 
 // compareEntities stages a change for each entity of p that is new or differs, and flushes after every batch.
@@ -109,7 +130,7 @@ func (d *delivery) compareEntities(p *page) error {
 		case key == "":
 			d.diff.HasMissingID = true
 		default:
-			d.compareEntity(p, p.Items[i], key, p.entities[i].hash)
+			d.compareEntity(p, p.Items[i], key, p.entities[i])
 		}
 		if err := d.flushIfFull(); err != nil {
 			return err
@@ -119,8 +140,8 @@ func (d *delivery) compareEntities(p *page) error {
 }
 
 // compareEntity records that an entity is listed, and stages its change if the sink may lack its state.
-func (d *delivery) compareEntity(p *page, item any, key string, hash uint64) {
-	t := &d.store.entities
+func (d *delivery) compareEntity(p *page, item any, key string, listed listedEntity) {
+	t, hash := &d.store.entities, listed.hash
 	e := t.byKey[key]
 	if e != nil && e.listedAt >= d.diff.firstPage && (e.listedAt == t.pagesRead || e.page != p.Page) { // a page may be read again
 		d.diff.HasOverlap = d.diff.HasOverlap || e.page != p.Page
@@ -141,8 +162,12 @@ func (d *delivery) compareEntity(p *page, item any, key string, hash uint64) {
 	default:
 		e = d.stageState(p, e, item, key, hash)
 	}
-	if e != nil {
-		e.listedAt, e.page = t.pagesRead, p.Page
+	if e == nil {
+		return
+	}
+	e.listedAt, e.page = t.pagesRead, p.Page
+	if e.Hash == hash {
+		e.textHash = listed.textHash
 	}
 }
 

@@ -194,6 +194,7 @@ func TestDiff(t *testing.T) {
 		"no pagination": {"", []poll{{"a=1 b=1", "added a=1, added b=1", ""}, {"a=1 | b=1", "", "the Link header of page 1"}}},
 		"csv": {`, "format": "csv", "hash_ignore": ["seen"]`, []poll{
 			{"$id,v,seen\na,1,1\nb,1,1\n", `added a="1", added b="1"`, ""}, {"$id,v,seen\r\na,2,2\r\nb,1,2\r\n", `changed a="2"`, ""},
+			{"$id,seen,v\r\na,2,2\r\nb,1,2\r\n", `changed b="2"`, ""},
 		}},
 		"xml": {`, "format": "xml", "items": "data.l.e"`, []poll{
 			{"$<l><e><id>a</id><v>1</v></e><e><id>b</id><v>1</v></e></l>", `added a="1", added b="1"`, ""}, {"$<l><e><id>a</id><v>1</v></e></l>", "removed b", ""},

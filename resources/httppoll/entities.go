@@ -31,6 +31,7 @@ type entity struct {
 	Unsettled *change `json:"unsettled,omitempty"`
 
 	shard    *shard
+	textHash uint64 // of a text that has the content Hash; 0 if unknown
 	page     int    // the number of the page that has last listed it
 	listedAt uint64 // entityTable.pagesRead at that page; 0 if this run hasn't seen it
 }

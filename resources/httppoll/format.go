@@ -43,7 +43,7 @@ func (s *spec) parseBody(p *page) (data any, err error) {
 }
 
 func (s *spec) parseJSON(raw []byte) (any, error) {
-	if len(raw) < lazy.MinSize {
+	if len(raw) < lazy.MinSize && s.Emit != emitDiff { // see hashEntity
 		return scan.ParseExact(raw)
 	}
 	return lazy.ParseJSON(raw, int(s.MaxBody))

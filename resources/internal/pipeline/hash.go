@@ -122,7 +122,8 @@ func (h *hasher) addJSON(text []byte, omitted Omission) {
 	case '{':
 		first := len(h.members)
 		for i := start; text[i] != '}'; {
-			name, from := scan.Unquote(text[i:scan.AfterText(text, i+1)]), scan.AfterName(text, i)
+			end := scan.AfterText(text, i+1)
+			name, from := scan.Unquote(text[i:end]), scan.AfterSpace(text, scan.AfterSpace(text, end)+len(":"))
 			to := scan.AfterValue(text, from)
 			h.members, i = append(h.members, member{name: viewText(name), text: text[from:to]}), scan.AfterComma(text, to)
 		}
