@@ -252,6 +252,7 @@ var parts = []part{
 		sizes: []int{1_000}, rounds: 3, fleet: withSubscribers(2, measureFanOutKill), optional: true,
 	},
 	{name: "polls-large", description: "peak memory of polls whose responses have the size max_body", sizes: []int{1, 12}, fleet: measureLargePolls},
+	{name: "polls-diff", description: "CPU time of emit diff for an unchanged list, beside emit items", sizes: []int{10_000}, rounds: 3, fleet: measureDiff},
 	{name: "polls", description: "resources with one interval are polled evenly over it, also after a worker was killed", sizes: []int{10_000}, fleet: measurePolls},
 	{name: "stall", description: "a put while leases are revoked: all claims on one lease, beside a thousand on each", sizes: []int{100_000}, inProcess: measureStall},
 	{name: "overlap", description: "how long two copies of a command overlap after a fault: drm exec, etcdctl lock, flock", sizes: []int{1}, fleet: measureOverlaps, command: "exec"},
