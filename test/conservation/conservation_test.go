@@ -15,7 +15,7 @@ import (
 var (
 	allFlag   = flag.Bool("conservation.all", false, "play every pair of a source and a sink under each fault, instead of a sample")
 	pairsFlag = flag.String("conservation.pairs", "", "play the pairs whose name, SOURCE-SINK, matches this regular expression")
-	seedFlag  = flag.Uint64("conservation.seed", 1, "seed of the sample, and of the faults that overlap")
+	seedFlag  = flag.Uint64("conservation.seed", 1, "seed of the sample, of the faults that overlap, and of the changes of devices")
 )
 
 // Every message is accounted for under every fault. -run Conservation/FAULT selects faults.
@@ -40,5 +40,30 @@ func TestConservation(t *testing.T) {
 			t.Parallel()
 			startStage(t, program, f, pairs).play()
 		})
+	}
+}
+
+// A subscriber that applies the changes of a poll, or the snapshots and messages of a socket, ends with the provider's
+// devices. -run Devices/FAULT selects faults.
+func TestDevices(t *testing.T) {
+	selected, err := regexp.Compile(*pairsFlag)
+	must(t, err)
+	program, err := fleet.Build(t.TempDir(), long.RaceFlags()...)
+	must(t, err)
+	sinks := deviceSinks
+	if !*allFlag && *pairsFlag == "" {
+		sinks = sinks[:1]
+	}
+	for _, f := range listDeviceFaults(*allFlag) {
+		for _, sink := range sinks {
+			pairs := slices.DeleteFunc(listDevicePairs(f, sink, *seedFlag), func(p pair) bool { return !selected.MatchString(p.String()) })
+			if len(pairs) == 0 {
+				continue
+			}
+			t.Run(f.name+"/"+sink.name, func(t *testing.T) {
+				t.Parallel()
+				startStage(t, program, f, pairs).playDevices()
+			})
+		}
 	}
 }

@@ -14,6 +14,10 @@
 // A webhook is a feed too: its topic is the source, and its receiver the sink. An operator resolves its events in
 // doubt, so every good event must arrive. judge_webhook.go also forbids duplicates, disorder and untrue reports.
 //
+// The files devices_*.go have a second judge on the same stage. Each feed follows the devices of a provider, by a poll
+// that emits the differences or by a socket with a snapshot, and a subscriber applies its events. The subscriber checks
+// each event on arrival, and must have the provider's state after each fault of listDeviceFaults.
+//
 // To add a source, a sink or a fault, add an entry to sourceTypes, sinkTypes or listFaults. omissions.go has
 // the combinations that are not played.
 package conservation

@@ -46,8 +46,8 @@ func interruptRuns(i *interruption) *fault {
 
 // startSpareNodes starts nodes that hold nothing, unless the fault balances.
 func (s *stage) startSpareNodes(count int) {
-	for n := range count {
-		s.spares = append(s.spares, s.startNode(fmt.Sprint("spare", n+1)))
+	for range count {
+		s.spares = append(s.spares, s.startNode(fmt.Sprint("spare", len(s.fleet.Nodes()))))
 	}
 }
 

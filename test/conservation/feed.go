@@ -20,6 +20,7 @@ type feed struct {
 	spec     object
 	sinkSpec object // the sink field of spec
 	journal  *journal
+	mirror   *mirror // nil unless the feed follows devices
 
 	// The source sets these fields if they apply.
 	publish      func([]message) error // passes messages to a source that is another process
@@ -75,6 +76,7 @@ type cloudEvent struct {
 	}
 
 	destination string
+	text        []byte // the whole event
 }
 
 func (e cloudEvent) isGap() bool { return strings.HasSuffix(e.Type, ".gap") }
@@ -83,6 +85,9 @@ func (e cloudEvent) isGap() bool { return strings.HasSuffix(e.Type, ".gap") }
 func (f *feed) recordDelivery(e cloudEvent) error {
 	if want := f.sink.findDestination(f.id, e); e.destination != want {
 		return fmt.Errorf("want the destination %q, got %q", want, e.destination)
+	}
+	if f.mirror != nil {
+		return f.mirror.receive(e.text)
 	}
 	number, err := f.recordArrival(e)
 	if number > 0 {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"slices"
 	"sync"
 
 	"github.com/drm-cluster/drm/internal/base/times"
@@ -32,6 +33,9 @@ type httpSink struct {
 	gateway   gatewayFault
 	crashesOn func(body []byte) bool // selects the requests that get a 500; may be nil
 	hangEnded chan struct{}          // nil until the sink hangs
+
+	rejectsOn func(path string, batch []json.RawMessage) bool // selects the requests that get a 400; may be nil
+	withholds func(json.RawMessage) bool                      // selects the events that get no answer; may be nil
 }
 
 // gatewayFault says when the application behind a gateway dies, so that the response is 502.
@@ -77,12 +81,24 @@ func (h *httpSink) receiveEvent(w http.ResponseWriter, r *http.Request) {
 		case <-r.Context().Done():
 		}
 	}
+	if h.respond(w, r, body, err) {
+		<-r.Context().Done()
+	}
+}
+
+// respond accepts or refuses a request whose body was read with the error err. It reports whether the answer must be
+// withheld.
+func (h *httpSink) respond(w http.ResponseWriter, r *http.Request, body []byte, err error) (withheld bool) {
+	batch := []json.RawMessage{body}
+	if bytes.HasPrefix(body, []byte("[")) {
+		_ = json.Unmarshal(bytes.Clone(body), &batch) // if it fails, so does stage.recordEvents
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
 	case err != nil || r.Context().Err() != nil:
 		w.WriteHeader(http.StatusServiceUnavailable)
-	case h.rejecting:
+	case h.rejecting || h.rejectsOn != nil && h.rejectsOn(r.URL.Path, batch):
 		http.Error(w, httpAnswer, http.StatusBadRequest)
 	case h.crashesOn != nil && h.crashesOn(body):
 		w.WriteHeader(http.StatusInternalServerError)
@@ -91,17 +107,15 @@ func (h *httpSink) receiveEvent(w http.ResponseWriter, r *http.Request) {
 	case h.gateway == diesBeforeWork:
 		w.WriteHeader(http.StatusBadGateway)
 	default:
-		batch := []json.RawMessage{body}
-		if bytes.HasPrefix(body, []byte("[")) {
-			_ = json.Unmarshal(bytes.Clone(body), &batch) // if it fails, so does stage.recordEvents
-		}
 		for _, text := range batch {
 			h.events = append(h.events, rawEvent{r.URL.Path[1:], text})
 		}
 		if h.gateway == diesAfterWork {
 			w.WriteHeader(http.StatusBadGateway)
 		}
+		return h.withholds != nil && slices.ContainsFunc(batch, h.withholds)
 	}
+	return false
 }
 
 func hasBadMessage(body []byte) bool { return bytes.Contains(body, []byte(`"pad":`)) }
@@ -137,6 +151,18 @@ func (h *httpSink) setSlow(slow bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.slow = slow
+}
+
+func (h *httpSink) setRejectsOn(selects func(path string, batch []json.RawMessage) bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.rejectsOn = selects
+}
+
+func (h *httpSink) setWithholding(selects func(json.RawMessage) bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.withholds = selects
 }
 
 func (h *httpSink) setGateway(fault gatewayFault) {

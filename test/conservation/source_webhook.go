@@ -19,16 +19,18 @@ const (
 	orderingKeys       = 3
 )
 
+// quickSchedule is the retry.schedule of every webhook.
+var quickSchedule = []string{"200ms", "500ms", "1s", "1s", "1s", "2s", "5s", "20s", "1m"}
+
 // openWebhook makes the feed a webhook in the default delivery mode. Its topic has the feed's id as its name. The
 // fields that a feed has in its sink are at the top of the spec.
 func openWebhook(_ *stage, f *feed) {
 	delete(f.spec, "sink")
 	delete(f.sinkSpec, "type")
 	f.set(f.sinkSpec)
-	schedule := []string{"200ms", "500ms", "1s", "1s", "1s", "2s", "5s", "20s", "1m"}
 	f.set(object{
 		"topics": []string{f.id}, "payload": "cloudevents", "timeout": "10m", "concurrency": webhookConcurrency,
-		"retry":   object{"schedule": schedule, "on_status": []string{"400", "5xx"}},
+		"retry":   object{"schedule": quickSchedule, "on_status": []string{"400", "5xx"}},
 		"breaker": object{"open_for": "300ms"},
 	})
 	f.sinkSpec = f.spec

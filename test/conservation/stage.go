@@ -192,7 +192,7 @@ func (s *stage) readSinks() {
 // recordEvents passes each new event of a sink to record, with the feed that the event names as its source.
 func (s *stage) recordEvents(from sink, record func(*feed, cloudEvent) error) {
 	for _, raw := range from.readEvents() {
-		e, text := cloudEvent{destination: raw.destination}, raw.text
+		e, text := cloudEvent{destination: raw.destination, text: raw.text}, raw.text
 		err := json.Unmarshal(text, &e)
 		f := s.byKey[strings.TrimPrefix(e.Source, "drm/")]
 		if err != nil || f == nil {
