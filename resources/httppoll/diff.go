@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/lazy"
 	"github.com/drm-cluster/drm/resources/internal/paging"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
@@ -72,10 +73,14 @@ func encodeRemoval(key string) []byte {
 func (d *delivery) identifyEntities(p *page) error {
 	p.ids, p.entities = make([]string, len(p.Items)), make([]listedEntity, len(p.Items))
 	for i, item := range p.Items {
-		key, idErr := pipeline.EvaluateID(d.spec.ID, p.makeItemEnv(item))
+		env := p.makeItemEnv(item)
+		if v, isLazy := item.(lazy.Value); isLazy && v.IsJSON() && d.spec.keyMembers != nil {
+			env.Data = expr.ParseData(v.Text(), d.spec.keyMembers...)
+		}
+		key, idErr := pipeline.EvaluateID(d.spec.ID, env)
 		key = strings.ToValidUTF8(key, "\uFFFD") // as it is stored
 		// If filter fails, the entity stays, and ShapeItem reports that once it has changed.
-		wanted, err := d.spec.Wants(p.makeItemEnv(item).WithID(key))
+		wanted, err := d.spec.Wants(env.WithID(key))
 		switch {
 		case !wanted && err == nil:
 			p.ids[i], p.entities[i].isExcluded = key, true

@@ -31,6 +31,7 @@ func runSample(ctx context.Context, run *sample.Run) error {
 	}
 	defer func() { p.close(); _ = p.feed.Close(nil) }()
 	run.Observe(p.spec)
+	p.spec.keyMembers = nil // a failing expression is shown with the whole item
 	p.spec.HostLimit.Rate, p.spec.ConnectLimit.Rate = specs.Rate{}, specs.Rate{}
 	if p.spec.SkipExisting {
 		run.Warn(errors.New("with skip_existing, a node delivers nothing of its first poll; the sample counts as a later one"))

@@ -63,6 +63,7 @@ type spec struct {
 	writtenURL    string // URL is its outline
 	streamSubject string // a hash of the request without its credentials, so that a new token keeps a stream's position
 	requests      paging.Plan
+	keyMembers    []string // of an entity, those that id and filter need; nil for all
 }
 
 // dedupeSpec configures how many delivered items are remembered, and for how long.
@@ -114,6 +115,7 @@ func (s *spec) checkDiff() error {
 	if s.Emit != emitDiff {
 		return specs.WrongIf(s.MaxRemoval != control.DefaultMaxRemoval, "max_removal", `is given, but emit is not "diff"`)
 	}
+	s.keyMembers = expr.ListNeededMembers("data", s.ID.String(), s.Filter.String())
 	return errors.Join(
 		paging.CheckMaxRemoval(s.MaxRemoval),
 		s.Sink.CheckNames(encodeRemoval("ID")),
