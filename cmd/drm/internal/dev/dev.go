@@ -259,7 +259,7 @@ func (d *devCluster) handleLine(l nodeLine) {
 	case server.KillRequested:
 		for _, n := range d.nodes {
 			if n.name == l.field("of") && n.worker != 0 && !n.exited {
-				d.screen.Print("%s  killing %s's worker, as requested on the web page", timestamp(), n.name)
+				d.screen.Print("%s  killing %s's worker, as requested over HTTP", timestamp(), n.name)
 				_ = syscall.Kill(n.worker, syscall.SIGKILL) // the worker may have exited already
 			}
 		}

@@ -91,6 +91,9 @@ type receivedPost struct {
 	err                error // the result of verifying the signature
 }
 
+// shownBody is how many characters of a body are printed. About 100 of them precede the data of an event.
+const shownBody = 400
+
 // maxPostBytes limits the size of a request body.
 const maxPostBytes = 16 << 20
 
@@ -211,5 +214,5 @@ func (p receivedPost) String() string {
 	if p.err != nil {
 		signature = "BAD: " + p.err.Error()
 	}
-	return fmt.Sprintf("%s  %s  attempt %s  epoch %s  signature %s  %s", p.at.Format(timestampLayout), p.id, p.attempt, p.epoch, signature, terminal.Truncate(p.body, 100))
+	return fmt.Sprintf("%s  %s  attempt %s  epoch %s  signature %s  %s", p.at.Format(timestampLayout), p.id, p.attempt, p.epoch, signature, terminal.Truncate(p.body, shownBody))
 }

@@ -49,6 +49,13 @@ func TestReceiver(t *testing.T) {
 	}
 }
 
+func TestReceiverShowsTheDataOfAnEvent(t *testing.T) {
+	const body = `{"type":"device.list","timestamp":"2027-01-08T15:06:51.367469782Z","resource":"websocket/acme","data":{"devices":[{"id":"door"}]}}`
+	if line := (receivedPost{body: body}).String(); !strings.HasSuffix(line, body) {
+		t.Errorf("got the line %s, want it to end with %s", line, body)
+	}
+}
+
 // request sends the receiver a request, signed if sign is set, and returns the response's status.
 func (r *receiver) request(t *testing.T, secret, method, path, id, epoch, body string, sign bool) int {
 	t.Helper()
