@@ -1,6 +1,7 @@
 package httppoll
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
@@ -435,6 +437,57 @@ func TestDiffOfRandomLists(t *testing.T) {
 		}
 		if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 			t.Fatalf("poll %d: got %d changes (%v), which are not the %d that differ", poll, len(got), err, len(want))
+		}
+	}
+}
+
+// A diff leaves even a small body unparsed, which must not limit what items can do with it.
+func TestDiffOfComputedItems(t *testing.T) {
+	t.Parallel()
+	rig := newRig(t)
+	for _, n := range []int{2, 3000} {
+		members := make([]string, n)
+		for i := range members {
+			members[i] = fmt.Sprintf(`"%d": {"id": %[1]d, "parts": [{"id": %[1]d}]}`, i)
+		}
+		s := serve(t, respondWith("{"+strings.Join(members, ",")+"}"))
+		for i, items := range []string{
+			"values(data)", "map(toPairs(data), {{id: #[0], v: #[1]}})", "flatten(map(values(data), #.parts))", "map(keys(data), data[#])",
+			"sortBy(values(data), #.id)", "filter(values(data), len(#.parts) > 0)",
+		} {
+			err := pollOnce(rig.startPoller(fmt.Sprint(n, "-", i), s.spec(t, diffFields+`, "items": `+strconv.Quote(items))))
+			if got := len(rig.takeChanges()); got != n {
+				t.Errorf("%s gives %d messages (%v), want %d", items, got, err, n)
+			}
+		}
+	}
+}
+
+// A resource that is put again for another account starts anew, and says nothing of the first account's entities.
+func TestDiffOfAnotherAccount(t *testing.T) {
+	t.Parallel()
+	rig, s := newRig(t), serve(t, nil)
+	path := cluster.ResourcePath(cluster.Key{Kind: Kind, ID: "a"})
+	x, y := strings.Repeat("x", maxKeyLen), strings.Repeat("y", maxKeyLen)
+	for _, run := range []struct{ token, list, want string }{
+		{"first", "a=1 " + x + "=1 " + y + "=1 b=1", "added a=1, added " + x + "=1, added " + y + "=1, added b=1"}, // two shards
+		{"second", "a=1 c=1", "gap, added a=1, added c=1"}, {"", "a=1 c=1", ""},
+	} {
+		spec := s.spec(t, diffFields+`, "auth": {"type": "bearer", "token": "`+cmp.Or(run.token, "second")+`"}`)
+		if run.token != "" {
+			if _, err := rig.store.Commit(t.Context(), []cluster.Op{{Path: path, Delete: true}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		claim := rig.claim("a", spec)
+		claim.SpecRev = statetest.Put(t, rig.store, path, spec)
+		h, err := rig.newPoller(t.Context(), claim)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.setHandler(pagesOf(run.list))
+		if err := pollOnce(h); describeChanges(rig.takeChanges()) != run.want || err != nil {
+			t.Fatalf("the list %s has not given %q (%v)", run.list, run.want, err)
 		}
 	}
 }

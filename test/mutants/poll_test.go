@@ -228,4 +228,19 @@ var pollMutants = []mutant{
 		edits: []edit{{"resources/internal/paging/end.go", "if pg.Number == 1 ||", "if pg.Number >= 1 ||"}},
 		in:    "resources/httppoll", test: "TestErrorIsNoLastPage", output: `the cursor "moved"`,
 	},
+	{
+		rule: "A change of a diff is stored before it is sent.", broken: "it is stored only when the sink has it",
+		edits: []edit{{"resources/httppoll/diff.go", "d.store.writeSettled(d.store.held, nil); err != nil", "error(nil); err != nil"}},
+		in:    "resources/httppoll", test: "TestDiffAfterACrash", output: `the same id`,
+	},
+	{
+		rule: "A diff removes nothing while pages remain unread.", broken: "the end of a pass counts as the end of the list",
+		edits: []edit{{"resources/httppoll/diff.go", "if unread != nil {", "if unread != nil && false {"}},
+		in:    "resources/httppoll", test: "TestDiff", output: `removed b`,
+	},
+	{
+		rule: "A diff ends with an entity's last state, also if a rejected change arrives late.", broken: "the state is not sent again",
+		edits: []edit{{"resources/httppoll/entities.go", "if c.Overtakes {", "if false {"}},
+		in:    "resources/httppoll", test: "TestDiffEndsWithTheLastStateAfterRejections", output: `want changed a=2`,
+	},
 }

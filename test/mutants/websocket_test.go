@@ -112,4 +112,9 @@ var websocketMutants = []mutant{
 		edits: []edit{{"resources/websocket/gap.go", "position++", "_ = position"}},
 		in:    "resources/websocket", test: "TestStopHidesNoGapFromTheNextRun", output: `a_new_session`,
 	},
+	{
+		rule: "A snapshot follows the gap.", broken: "the gap waits for the first message",
+		edits: []edit{{"resources/websocket/snapshot.go", "		s.endGap()\n", ""}},
+		in:    "resources/websocket", test: "TestSnapshotHasItsPlace", output: `want the events \[gap`,
+	},
 }
