@@ -3,7 +3,8 @@
 //
 //	POST /token     exchanges a refresh token, which is then spent; the first one of the account acme is "acme-0"
 //	GET  /devices   returns {"devices": [{"id": "lamp", "level": 3}]}
-//	GET  /socket    confirms a subscription, and then sends {"type": "changed" or "removed", "device": {…}}
+//	GET  /socket    confirms a subscription, and then sends {"type": "changed", "id": "lamp", "level": 4}
+//	                or {"type": "removed", "id": "lamp"}
 //
 // It is no model for a server: its tokens can be guessed.
 package main
@@ -14,7 +15,6 @@ import (
 	"fmt"
 	"log"
 	"maps"
-	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strings"
@@ -30,9 +30,9 @@ type device struct {
 }
 
 type account struct {
-	logins  int
-	devices map[string]device
-	sockets map[*websocket.Conn]bool // those that have subscribed
+	logins, changes int
+	devices         map[string]device
+	sockets         map[*websocket.Conn]bool // those that have subscribed
 }
 
 // cloud holds the accounts by name.
@@ -124,16 +124,20 @@ func (c *cloud) changeDevices() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name, a := range c.accounts {
-		d, change := device{ID: []string{"door", "fan", "lamp"}[rand.N(3)]}, "changed"
-		if _, exists := a.devices[d.ID]; exists && rand.N(4) == 0 {
+		a.changes++
+		d, change := device{ID: []string{"door", "lamp", "fan"}[a.changes%3]}, "changed"
+		if a.changes%4 == 0 {
 			change = "removed"
 			delete(a.devices, d.ID)
 		} else {
-			d.Level = 1 + rand.N(99)
+			d.Level = 1 + a.changes%99
 			a.devices[d.ID] = d
 		}
 		for conn := range a.sockets {
-			_ = conn.WriteJSON(map[string]any{"type": change, "device": d}) // serveSocket notices a lost connection
+			_ = conn.WriteJSON(struct {
+				Type string `json:"type"`
+				device
+			}{change, d}) // serveSocket notices a lost connection
 		}
 		fmt.Printf("%s %s\n", name, a.encodeDevices())
 	}

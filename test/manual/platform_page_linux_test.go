@@ -23,7 +23,7 @@ import (
 
 // cloudData is the data of an event of docs/platform.md, or a line that examples/cloud prints.
 type cloudData struct {
-	Device  cloudDevice
+	cloudDevice
 	Devices []cloudDevice
 }
 
@@ -63,52 +63,72 @@ func (m *mirror) apply(_ http.ResponseWriter, r *http.Request) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	switch m.counts[event.Type]++; {
-	case event.Type == "device.list":
+	switch m.counts[event.Type]++; event.Type {
+	case "device.list":
 		m.levels = event.Data.listLevels()
-	case event.Type == "device.changed" && m.levels != nil:
-		m.levels[event.Data.Device.ID] = event.Data.Device.Level
-	case event.Type == "device.removed" && m.levels != nil:
-		delete(m.levels, event.Data.Device.ID)
+	case "device.added", "device.changed":
+		m.levels[event.Data.ID] = event.Data.Level
+	case "device.removed":
+		delete(m.levels, event.Data.ID)
 	default:
-		m.t.Errorf("got %s, want a type of the page's table, and the list first", body)
+		m.t.Errorf("got %s, want a type that the page names", body)
 	}
 }
 
-// With the two specs of docs/platform.md, a subscriber has the devices of examples/cloud, also after a move.
+// With the specs of docs/platform.md, a subscriber has the devices of examples/cloud, also after a move.
 func TestPlatformPage(t *testing.T) {
-	cloud, address := buildProgram(t, "cloud"), ports.Take(t, "127.0.0.1")
-	cmd := exec.Command(cloud.binary, "-listen", address, "-interval", "100ms")
-	cmd.Stdout, cmd.SysProcAttr = cloud.stdout, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
-	m := &mirror{t: t, counts: map[string]int{}}
-	_, cloudPort, _ := net.SplitHostPort(address)
-	_, subscriberPort, _ := net.SplitHostPort(strings.TrimPrefix(startServer(t, m.apply), "http://"))
-
-	w, specs := newCluster(t), extractSpecs(t, "platform.md")
-	w.startNode("a")
-	for _, r := range [][3]string{
-		{"websocket", "acme", applyEdits(t, specs["Link an account"], []string{"7380", cloudPort})},
-		{"webhook", "acme:crm", applyEdits(t, specs["Add a subscriber"], []string{"9000", subscriberPort})},
+	for _, c := range []struct {
+		kind, account, heading string
+		lists                  int // for each holder
+		edits                  []string
+	}{
+		{"websocket", "acme", "Link an account", 1, nil},
+		{"http_poll", "globex", "If the provider has no socket", 0, []string{`"2s"`, `"100ms", "min_interval": "100ms"`}},
 	} {
-		if err := w.nodes["a"].Put(t.Context(), r[0], r[1], json.RawMessage(r[2])); err != nil {
-			t.Fatal(err)
-		}
+		t.Run(c.kind, func(t *testing.T) {
+			cloud, address := buildProgram(t, "cloud"), ports.Take(t, "127.0.0.1")
+			cmd := exec.Command(cloud.binary, "-listen", address, "-interval", "250ms")
+			cmd.Stdout, cmd.SysProcAttr = cloud.stdout, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+			if err := cmd.Start(); err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
+			m := &mirror{t: t, levels: map[string]int{}, counts: map[string]int{}}
+			_, cloudPort, _ := net.SplitHostPort(address)
+			_, subscriberPort, _ := net.SplitHostPort(strings.TrimPrefix(startServer(t, m.apply), "http://"))
+
+			w, specs := newCluster(t), extractSpecs(t, "platform.md")
+			w.startNode("a")
+			for kind, spec := range map[string]string{
+				c.kind:    applyEdits(t, specs[c.heading], append(c.edits, "7380", cloudPort)),
+				"webhook": applyEdits(t, specs["Add a subscriber"], []string{"9000", subscriberPort, "acme", c.account}),
+			} {
+				if err := w.nodes["a"].Put(t.Context(), kind, c.account, json.RawMessage(spec)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			m.awaitSync(cloud, c.lists)
+			w.drainNode("a")
+			w.startNode("b")
+			m.awaitSync(cloud, c.lists)
+		})
 	}
-	isInSync := func(lists int) bool {
+}
+
+// awaitSync waits for that many further lists, a change and a removal, and for the devices that cloud has printed last.
+func (m *mirror) awaitSync(cloud *program, lists int) {
+	m.t.Helper()
+	wait.Until(m.t, "the subscriber to have the provider's devices", func() bool {
 		printed, _ := os.ReadFile(cloud.stdout.Name())
+		_, last, _ := strings.CutLast(string(printed), " ")
 		var want cloudData
-		_, last, _ := strings.CutLast(string(printed), "acme ")
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		return json.Unmarshal([]byte(last), &want) == nil && maps.Equal(m.levels, want.listLevels()) &&
+		isInSync := json.Unmarshal([]byte(last), &want) == nil && maps.Equal(m.levels, want.listLevels()) &&
 			m.counts["device.list"] >= lists && m.counts["device.changed"] > 0 && m.counts["device.removed"] > 0
-	}
-	wait.Until(t, "the subscriber to have the provider's devices", func() bool { return isInSync(1) })
-	w.drainNode("a")
-	w.startNode("b")
-	wait.Until(t, "the same after a second snapshot", func() bool { return isInSync(2) })
+		if isInSync {
+			clear(m.counts)
+		}
+		return isInSync
+	})
 }
