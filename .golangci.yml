@@ -112,11 +112,15 @@ linters:
           allow: [$gostd, *cluster, *base, *lease, *events, *specs, *eventlog, *state, *control, *metrics, *kinds, *node]
         1-library:
           list-mode: strict
-          files: ["${base-path}/*.go", "${base-path}/{drmtest,examples,kinds}/**", "!$test"]
+          files: ["${base-path}/*.go", "${base-path}/{drmtest,examples,kinds}/**", "!${base-path}/examples/cloud/**", "!$test"]
           allow: [$gostd, &drm github.com/drm-cluster/drm, github.com/prometheus, go.etcd.io/etcd/client/v3$, golang.org/x]
           deny: [
             &test {pkg: github.com/drm-cluster/drm/test, desc: it is for tests},
             &helpers {pkg: github.com/drm-cluster/drm/internal/testing, desc: it is for tests}]
+        provider: # it stands in for another company's server
+          list-mode: strict
+          files: ["${base-path}/examples/cloud/**"]
+          allow: [$gostd, github.com/gorilla/websocket$]
         1-cli:
           list-mode: strict
           files: ["${base-path}/cmd/**", "!$test"]

@@ -17,8 +17,8 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
-// With emit "diff", a poll compares its list with the entities that the sink has been told of (entities.go). Each change
-// is stored before it is sent, and marked as settled once the sink has it:
+// With emit "diff", a poll compares its list with the entities that the sink has been told of (diff_entities.go).
+// Each change is stored before it is sent, and marked as settled once the sink has it:
 //
 //	compare ─▶ store: a is "open", unsettled, id 7 ─▶ sink ─▶ store: a is "open"
 //
@@ -101,7 +101,7 @@ func (d *delivery) identifyEntities(p *page) error {
 var textSeed = maphash.MakeSeed()
 
 // hashEntity returns the hashes of an item of p. Most items are written exactly as in the last list. The hash of their
-// text shows that in 0.1 µs, where that of their content takes 3 µs.
+// text shows that, and saves that of their content, which takes 3 µs for 200 bytes.
 func (d *delivery) hashEntity(p *page, key string, item any) (listed listedEntity, err error) {
 	if v, isLazy := item.(lazy.Value); isLazy && v.IsJSON() {
 		listed.textHash = maphash.Bytes(textSeed, v.Text())

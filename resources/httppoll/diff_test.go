@@ -146,62 +146,89 @@ func (r *rig) loadState(id string) []state.Record {
 	return records
 }
 
+// diffPoll is a list, the messages that it gives, and a part of the reported problem. A list that begins with ^ is the
+// first of a new run, and one that begins with $ is a body.
+type diffPoll struct{ list, want, problem string }
+
+const linkField = `, "pagination": {"type": "link"}`
+
+var diffCases = map[string]struct {
+	fields string
+	polls  []diffPoll
+}{
+	"changes": {"", []diffPoll{
+		{"a=1 b=1", "added a=1, added b=1", ""},
+		{"a=1 b=1", "", ""},
+		{"b=1 a=1", "", ""},
+		{"a=2 c=1", "changed a=2, added c=1, removed b", ""},
+		{"^a=2 c=1", "", ""},
+		{"a=1 b=1 c=1", "changed a=1, added b=1", ""},
+		{"^a=2 b=1", "changed a=2, removed c", ""},
+	}},
+	"formatting": {`, "hash_ignore": ["seen"]`, []diffPoll{
+		{`$[{"id": 7, "v": 1, "seen": 1}]`, "added 7=1", ""}, {`$[{"seen":2,"v":1,"id":7}]`, "", ""}, {`$[{"id": 7, "v": 2, "seen": 2}]`, "changed 7=2", ""},
+	}},
+	"filter and transform": {`, "filter": "data.v > 0", "transform": "{v: id + string(data.v)}"`, []diffPoll{
+		{"a=1 b=0 c=1", `added a="a1", added c="c1"`, ""}, {"a=0 b=1 c=1", `added b="b1", removed a`, ""}, {"a=-1 b=1 c=1", "", ""},
+	}},
+	"failed expression": {`, "filter": "data.v != 0 && 6 % data.v != 9", "transform": "{v: 6 % (data.v - 1)}"`, []diffPoll{
+		{"a=5 b=1", "added a=2", `"b" waits`}, {"a=5 b=1", "", `"b" waits`}, {`a="x" b=6`, "added b=1", "evaluate filter"}, {"a=5 b=6", "", ""},
+	}},
+	"skip_existing": {`, "skip_existing": true` + linkField, []diffPoll{
+		{"a=1 b=1 | c=1", "", ""}, {"^a=2 b=1 | c=1 d=1", "changed a=2, added d=1", ""}, {"a=2 c=1 d=1", "removed b", ""},
+	}},
+	"mass removal": {"", []diffPoll{
+		{"a=1 b=1 c=1", "added a=1, added b=1, added c=1", ""},
+		{"", "", "3 entities of this poll are no longer listed"},
+		{"", "", "max_removal (0.5)"},
+		{"a=2 d=1 e=1", "changed a=2, added d=1, added e=1", "of its 3 entities"},
+		{"^a=2 d=1 e=1", "", "of its 3 entities"},
+		{"a=2 b=1 c=1 d=1", "removed e", ""},
+	}},
+	"confirmed mass removal": {`, "max_removal": 1, "items": "data.list"`, []diffPoll{
+		{`${"list": null}`, "", ""},
+		{`${"list": [{"id": "a", "v": 1}]}`, "added a=1", ""},
+		{`$`, "", "incomplete"},
+		{`${"list": null}`, "", "incomplete"},
+		{`${"error": "busy"}`, "", "read items"},
+		{`${"list": [], "next": "/more"}`, "", "data.next of page 1 announces"},
+		{`${"list": []}`, "removed a", ""},
+	}},
+	"ids": {"", []diffPoll{
+		{"a=1 b=1 a=1 c=1", "added a=1, added b=1, added c=1", ""},
+		{"a=1 b=1 a=2 c=1", "", `"a" is listed twice`},
+		{"a=1 b=2 =1", "changed b=2", "item 3 of page 1"},
+		{"a=1 b=2 " + strings.Repeat("x", maxKeyLen+1) + "=1", "", "1024 bytes"},
+		{"a=1 b=2", "removed c", ""},
+	}},
+	"pages": {linkField, []diffPoll{
+		{"a=1 b=1 | c=1 d=1 | e=1", "added a=1, added b=1, added c=1, added d=1, added e=1", ""},
+		{"a=1 b=1 | d=1 e=1", "", ""},
+		{"a=1 b=1 | c=1 d=1 | e=1", "", ""}, // c had moved up
+		{"a=1 b=1 | d=1 e=1", "", ""},
+		{"a=1 b=1 | d=1 e=1", "removed c", ""},
+		{"a=2 b=1 | !", "changed a=2", "500"},
+		{"a=2 b=1 | d=2 e=1", "changed d=2", ""},
+		{"a=2 b=1 | d=2 e=1", "", ""},
+		{"a=2 b=1 | b=1 e=1", "", "on two pages"},
+		{"a=2 b=1 | b=1 e=1", "", "on two pages"},
+	}},
+	"max_pages": {`, "pagination": {"type": "link", "max_pages": 1}`, []diffPoll{
+		{"a=1 b=1", "added a=1, added b=1", ""}, {"a=1 c=1 | b=1", "added c=1", "incomplete"}, {"a=1 c=1 | b=1", "", "max_pages"},
+	}},
+	"no pagination": {"", []diffPoll{{"a=1 b=1", "added a=1, added b=1", ""}, {"a=1 | b=1", "", "the Link header of page 1"}}},
+	"csv": {`, "format": "csv", "hash_ignore": ["seen"]`, []diffPoll{
+		{"$id,v,seen\na,1,1\nb,1,1\n", `added a="1", added b="1"`, ""},
+		{"$id,v,seen\r\na,2,2\r\nb,1,2\r\n", `changed a="2"`, ""},
+		{"$id,seen,v\r\na,2,2\r\nb,1,2\r\n", `changed b="2"`, ""},
+	}},
+	"xml": {`, "format": "xml", "items": "data.l.e"`, []diffPoll{
+		{"$<l><e><id>a</id><v>1</v></e><e><id>b</id><v>1</v></e></l>", `added a="1", added b="1"`, ""}, {"$<l><e><id>a</id><v>1</v></e></l>", "removed b", ""},
+	}},
+}
+
 func TestDiff(t *testing.T) {
-	const link = `, "pagination": {"type": "link"}`
-	type poll struct{ list, want, problem string } // a list that begins with ^ is the first of a new run, and one with $ is a body
-	for name, c := range map[string]struct {
-		fields string
-		polls  []poll
-	}{
-		"changes": {"", []poll{
-			{"a=1 b=1", "added a=1, added b=1", ""}, {"a=1 b=1", "", ""}, {"b=1 a=1", "", ""}, {"a=2 c=1", "changed a=2, added c=1, removed b", ""},
-			{"^a=2 c=1", "", ""}, {"a=1 b=1 c=1", "changed a=1, added b=1", ""}, {"^a=2 b=1", "changed a=2, removed c", ""},
-		}},
-		"formatting": {`, "hash_ignore": ["seen"]`, []poll{
-			{`$[{"id": 7, "v": 1, "seen": 1}]`, "added 7=1", ""}, {`$[{"seen":2,"v":1,"id":7}]`, "", ""}, {`$[{"id": 7, "v": 2, "seen": 2}]`, "changed 7=2", ""},
-		}},
-		"filter and transform": {`, "filter": "data.v > 0", "transform": "{v: id + string(data.v)}"`, []poll{
-			{"a=1 b=0 c=1", `added a="a1", added c="c1"`, ""}, {"a=0 b=1 c=1", `added b="b1", removed a`, ""}, {"a=-1 b=1 c=1", "", ""},
-		}},
-		"failed expression": {`, "filter": "data.v != 0 && 6 % data.v != 9", "transform": "{v: 6 % (data.v - 1)}"`, []poll{
-			{"a=5 b=1", "added a=2", `"b" waits`}, {"a=5 b=1", "", `"b" waits`}, {`a="x" b=6`, "added b=1", "evaluate filter"}, {"a=5 b=6", "", ""},
-		}},
-		"skip_existing": {`, "skip_existing": true` + link, []poll{
-			{"a=1 b=1 | c=1", "", ""}, {"^a=2 b=1 | c=1 d=1", "changed a=2, added d=1", ""}, {"a=2 c=1 d=1", "removed b", ""},
-		}},
-		"mass removal": {"", []poll{
-			{"a=1 b=1 c=1", "added a=1, added b=1, added c=1", ""}, {"", "", "3 entities of this poll are no longer listed"}, {"", "", "max_removal (0.5)"},
-			{"a=2 d=1 e=1", "changed a=2, added d=1, added e=1", "of its 3 entities"}, {"^a=2 d=1 e=1", "", "of its 3 entities"},
-			{"a=2 b=1 c=1 d=1", "removed e", ""},
-		}},
-		"confirmed mass removal": {`, "max_removal": 1, "items": "data.list"`, []poll{
-			{`${"list": null}`, "", ""}, {`${"list": [{"id": "a", "v": 1}]}`, "added a=1", ""},
-			{`$`, "", "incomplete"}, {`${"list": null}`, "", "incomplete"}, {`${"error": "busy"}`, "", "read items"},
-			{`${"list": [], "next": "/more"}`, "", "data.next of page 1 announces"}, {`${"list": []}`, "removed a", ""},
-		}},
-		"ids": {"", []poll{
-			{"a=1 b=1 a=1 c=1", "added a=1, added b=1, added c=1", ""}, {"a=1 b=1 a=2 c=1", "", `"a" is listed twice`},
-			{"a=1 b=2 =1", "changed b=2", "item 3 of page 1"}, {"a=1 b=2 " + strings.Repeat("x", maxKeyLen+1) + "=1", "", "1024 bytes"}, {"a=1 b=2", "removed c", ""},
-		}},
-		"pages": {link, []poll{
-			{"a=1 b=1 | c=1 d=1 | e=1", "added a=1, added b=1, added c=1, added d=1, added e=1", ""},
-			{"a=1 b=1 | d=1 e=1", "", ""}, {"a=1 b=1 | c=1 d=1 | e=1", "", ""}, // c had moved up
-			{"a=1 b=1 | d=1 e=1", "", ""}, {"a=1 b=1 | d=1 e=1", "removed c", ""},
-			{"a=2 b=1 | !", "changed a=2", "500"}, {"a=2 b=1 | d=2 e=1", "changed d=2", ""}, {"a=2 b=1 | d=2 e=1", "", ""},
-			{"a=2 b=1 | b=1 e=1", "", "on two pages"}, {"a=2 b=1 | b=1 e=1", "", "on two pages"},
-		}},
-		"max_pages": {`, "pagination": {"type": "link", "max_pages": 1}`, []poll{
-			{"a=1 b=1", "added a=1, added b=1", ""}, {"a=1 c=1 | b=1", "added c=1", "incomplete"}, {"a=1 c=1 | b=1", "", "max_pages"},
-		}},
-		"no pagination": {"", []poll{{"a=1 b=1", "added a=1, added b=1", ""}, {"a=1 | b=1", "", "the Link header of page 1"}}},
-		"csv": {`, "format": "csv", "hash_ignore": ["seen"]`, []poll{
-			{"$id,v,seen\na,1,1\nb,1,1\n", `added a="1", added b="1"`, ""}, {"$id,v,seen\r\na,2,2\r\nb,1,2\r\n", `changed a="2"`, ""},
-			{"$id,seen,v\r\na,2,2\r\nb,1,2\r\n", `changed b="2"`, ""},
-		}},
-		"xml": {`, "format": "xml", "items": "data.l.e"`, []poll{
-			{"$<l><e><id>a</id><v>1</v></e><e><id>b</id><v>1</v></e></l>", `added a="1", added b="1"`, ""}, {"$<l><e><id>a</id><v>1</v></e></l>", "removed b", ""},
-		}},
-	} {
+	for name, c := range diffCases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			rig, s, ids := newRig(t), serve(t, nil), map[string]bool{}
@@ -324,7 +351,7 @@ func TestDiffOfAPassOverSeveralPolls(t *testing.T) {
 		pages = append(pages, fmt.Sprintf("e%d=1", i))
 	}
 	rig, s := newRig(t), serve(t, pagesOf(strings.Join(pages, "|")))
-	h := rig.startPoller("a", s.spec(t, diffFields+`, "pagination": {"type": "link"}`))
+	h := rig.startPoller("a", s.spec(t, diffFields+linkField))
 	_, _ = pollOnce(h), pollOnce(h)
 	if got := len(rig.takeChanges()); got != len(pages) {
 		t.Fatalf("got %d messages, want %d", got, len(pages))
@@ -489,5 +516,23 @@ func TestDiffOfAnotherAccount(t *testing.T) {
 		if err := pollOnce(h); describeChanges(rig.takeChanges()) != run.want || err != nil {
 			t.Fatalf("the list %s has not given %q (%v)", run.list, run.want, err)
 		}
+	}
+}
+
+// Stored entities keep their meaning. They are read beside the state of a release that had no diff.
+func TestDiffOpensStoredState(t *testing.T) {
+	t.Parallel()
+	rig, s := newRig(t), serve(t, pagesOf("a=1 b=1 c=1"))
+	for name, value := range map[string]string{
+		"poll":                  `{"at":"2026-01-01T00:00:00Z","spec":1,"asked":"0123456789abcdef","hashes":2}`,
+		"seen/0000000000000001": "8 bytes 8 bytes ",
+		"entities/00000000": `[{"key":"a","hash":"8011631127591109106"},` +
+			`{"key":"b","hash":"2827028246552354226","unsettled":{"type":"drm.http_poll.changed","id":"7-1"}}]`,
+	} {
+		statetest.Put(t, rig.store, cluster.StatePath(cluster.Key{Kind: Kind, ID: "a"}, name), value)
+	}
+	err := pollOnce(rig.startPoller("a", s.spec(t, diffFields+`, "skip_existing": true`)))
+	if got := rig.takeChanges(); describeChanges(got) != "changed b=1, added c=1" || got[0].ID != "b-7-1" {
+		t.Errorf("got %q (%v), want b again with the id b-7-1, and c", got, err)
 	}
 }

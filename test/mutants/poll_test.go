@@ -240,7 +240,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A diff ends with an entity's last state, also if a rejected change arrives late.", broken: "the state is not sent again",
-		edits: []edit{{"resources/httppoll/entities.go", "if c.Overtakes {", "if false {"}},
+		edits: []edit{{"resources/httppoll/diff_entities.go", "if c.Overtakes {", "if false {"}},
 		in:    "resources/httppoll", test: "TestDiffEndsWithTheLastStateAfterRejections", output: `want changed a=2`,
 	},
 }

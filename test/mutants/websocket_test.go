@@ -19,7 +19,7 @@ var websocketMutants = []mutant{
 	},
 	{
 		rule: "A session that was not resumed causes a gap.", broken: "asking to resume counts as resumed",
-		edits: []edit{{"resources/websocket/handshake.go", "s.established = true\n\t\tif err", "s.established, s.gap = true, nil\n\t\tif err"}},
+		edits: []edit{{"resources/websocket/handshake.go", "\tif sendsResume {\n", "\tif sendsResume {\n\t\ts.gap = nil\n"}},
 		in:    "resources/websocket", test: "TestSessionsThatEnd", output: `want a gap without from`,
 	},
 	{

@@ -13,8 +13,7 @@ import (
 
 const (
 	entitiesDir = "entities/"
-	// maxEntities is the most entities that a poll compares. With keys of 36 bytes, they take 7 MB in etcd and 20 MB of
-	// memory.
+	// maxEntities is the most entities that a poll compares. With keys of 36 bytes, they take 8 MB in etcd.
 	maxEntities = 100_000
 	// maxKeyLen limits the key of an entity, in bytes.
 	maxKeyLen = 1024
