@@ -20,6 +20,7 @@ func (s *session) establish() error {
 	resuming := s.resume.willResume(s.spec) // evaluate now, because the handshake may capture values
 	s.resumed, s.transport.watermark.Replays = resuming, resuming || s.acks != nil
 	s.awaitEvidence()
+	before := s.resume.values() // a backfill begins where the last connection has ended
 	var greeting any
 	for i := range s.spec.Handshake {
 		step := &s.spec.Handshake[i]
@@ -40,7 +41,7 @@ func (s *session) establish() error {
 		return err
 	}
 	s.established = true
-	return s.fetchSnapshots(greeting)
+	return s.fetchSnapshots(exprEnv{Data: greeting, Resume: before})
 }
 
 // subscribeOrResume sends what starts the messages of the connection. With a snapshot, it also waits for send_rate,

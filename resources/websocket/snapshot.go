@@ -56,8 +56,8 @@ func (r *subscribeRequest) inheritCredentials(s *spec) {
 	}
 }
 
-// fetchSnapshots requests the snapshots, and keeps their items for queueSnapshots.
-func (s *session) fetchSnapshots(greeting any) error {
+// fetchSnapshots requests the snapshots with values in their placeholders, and keeps their items for queueSnapshots.
+func (s *session) fetchSnapshots(values exprEnv) error {
 	var batches []pipeline.Batch
 	for i := range s.spec.Requests {
 		r := &s.spec.Requests[i]
@@ -66,8 +66,7 @@ func (s *session) fetchSnapshots(greeting any) error {
 		}
 		run := sample.From(s.ctx)
 		isMadeUp := run != nil && len(run.Samples) == 0
-		result, cause := s.callWhileConnecting(fmt.Sprintf("subscribe_http[%d]", i), &r.httpCall, s.httpClients.subscribe[i],
-			exprEnv{Data: greeting, Resume: s.resume.values()})
+		result, cause := s.callWhileConnecting(fmt.Sprintf("subscribe_http[%d]", i), &r.httpCall, s.httpClients.subscribe[i], values)
 		switch {
 		case cause != nil:
 			cause.isOfSnapshot = true

@@ -255,3 +255,23 @@ func TestSnapshotFollowsMessagesOutOfOrder(t *testing.T) {
 		}
 	}
 }
+
+// A message that arrives during the handshake doesn't move the start of the backfill beyond the hole.
+func TestBackfillBeginsAtTheLastConnection(t *testing.T) {
+	t.Parallel()
+	hangUp := make(chan struct{})
+	server := serveSnapshots(t, func(n int, conn *websocket.Conn) {
+		if writeTexts(conn, fmt.Sprintf(`{"n":%d}`, 10*n), `{"subscribed":true}`); n == 1 {
+			awaitSignal(t, hangUp)
+			return
+		}
+		_ = readUntilClosed(conn)
+	}, func(_ int, w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintf(w, `{"since":%q}`, r.FormValue("since"))
+	})
+	h := startWithState(t, server.spec(socketURL+`"resume": {"capture": {"n": "data.n"}}, "handshake": [{"expect": "data.subscribed == true"}],
+		"subscribe_http": [{"url": "http://HOST/events?since=${resume.n ?? ''}", "method": "GET", "deliver": true}], "emit_gaps": false`))
+	h.expectStream(`{"n":10}`, `{"since":""}`)
+	close(hangUp)
+	h.expectStream(`{"n":20}`, `{"since":"10"}`)
+}

@@ -2,6 +2,7 @@ package websocket
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -11,7 +12,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/expr"
@@ -221,8 +221,9 @@ func (u *urlFrom) UnmarshalJSON(b []byte) error {
 // UnmarshalJSON decodes the request with its defaults.
 func (r *subscribeRequest) UnmarshalJSON(b []byte) error {
 	type fields subscribeRequest
-	members, _ := scan.Members(b) // Decode reports what is no object
-	r.httpCall, r.hasOwnAuth = defaultCall(), members["auth"] != nil
+	var written struct{ Auth json.RawMessage }
+	_ = json.Unmarshal(b, &written) // Decode reports the error
+	r.httpCall, r.hasOwnAuth = defaultCall(), written.Auth != nil
 	err := specs.Decode(b, (*fields)(r))
 	r.isSnapshot = r.Deliver
 	return err
