@@ -80,18 +80,25 @@ func Add(n *drm.Node, o Options) {
 		SecretEnv: o.SecretEnv, MaxBacklog: o.MaxBacklog, ResourceMetrics: o.ResourceMetrics,
 	}
 	if o.Receive != nil {
-		inner.Receive = func(ctx context.Context, m resources.Message) error { return o.Receive(ctx, Message(m)) }
+		inner.Receive = func(ctx context.Context, m resources.Message) error { return o.Receive(ctx, newMessage(m)) }
 	}
 	if o.ReceiveBatch != nil {
 		inner.ReceiveBatch = func(ctx context.Context, batch []resources.Message) error {
 			own := make([]Message, len(batch)) // which the program may keep or reorder
 			for i, m := range batch {
-				own[i] = Message(m)
+				own[i] = newMessage(m)
 			}
 			return o.ReceiveBatch(ctx, own)
 		}
 	}
 	resources.Add((*node.Node)(n), inner)
+}
+
+func newMessage(m resources.Message) Message {
+	return Message{
+		ID: m.ID, Source: m.Source, Type: m.Type, Subject: m.Subject, Time: m.Time, Data: m.Data, ContentType: m.ContentType,
+		Epoch: m.Epoch, Seq: m.Seq, Node: m.Node,
+	}
 }
 
 // Names returns the names of the built-in kinds, sorted.

@@ -205,6 +205,7 @@ func (d *delivery) stageState(p *page, e *entity, item any, key string, hash uin
 func (d *delivery) stageChange(e *entity, message pipeline.Item) {
 	c := e.Unsettled
 	message.ID, message.Type, message.Subject, c.isQueued = e.Key+"-"+c.ID, c.Type, e.Key, true
+	message.IsChange = true
 	d.staged = append(d.staged, stagedChange{queuedChange{entity: e, change: c}, message})
 	d.unflushed, d.unflushedBytes = d.unflushed+1, d.unflushedBytes+len(message.Data)
 }

@@ -172,5 +172,6 @@ func (r *round) queueBody(p *page, hash, id string) {
 	if p.table != nil && r.spec.Transform.Empty() {
 		p.body = p.table.encodeRows()
 	}
-	r.out.queueMessage(p, p.Data, pipeline.Item{ID: cmp.Or(id, r.out.feed.GenerateID()), Type: typeBody, Data: p.body}, hashKey(hash), false)
+	message := pipeline.Item{ID: cmp.Or(id, r.out.feed.GenerateID()), Type: typeBody, Data: p.body, IsChange: id != ""}
+	r.out.queueMessage(p, p.Data, message, hashKey(hash), false)
 }

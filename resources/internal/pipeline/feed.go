@@ -74,6 +74,7 @@ type Item struct {
 	Subject     string
 	Data        []byte
 	ContentType string // detected from Data if empty
+	IsChange    bool   // see sink.Message
 	// Since is a time before which the source has provably not sent the message, or zero. If the message is lost, its
 	// gap begins then. See Watermark.
 	Since time.Time

@@ -68,7 +68,7 @@ func (o *owner) Origin() sink.Message {
 
 // Fill implements sink.Owner. It skips no item, so the buffer's sequence numbers are the Feed's positions.
 func (o *owner) Fill(m *sink.Message, i *Item) bool {
-	m.ID, m.Type, m.Subject, m.Data, m.ContentType = i.ID, i.Type, i.Subject, i.Data, i.ContentType
+	m.ID, m.Type, m.Subject, m.Data, m.ContentType, m.IsChange = i.ID, i.Type, i.Subject, i.Data, i.ContentType, i.IsChange
 	return true
 }
 

@@ -7,7 +7,6 @@ import (
 	"encoding/base32"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -136,16 +135,12 @@ func (s *Set) publishEvents(ctx context.Context, all []events.Event, batch []Mes
 	return nil
 }
 
-// changeID matches the ID that a poll gives to a changed body: a count and a hash. The messages of an event stream have
-// the same type, but the server's IDs, which it may use again for other data.
-var changeID = regexp.MustCompile(`^\d+-[0-9a-f]{32}$`)
-
 // sameMessage reports whether two events with the same ID carry the same message. It ignores the time, the
 // extensions and the type: the next holder may resend a message later, under another epoch and with another event_type,
 // or dead-letter it for another reason. m is the message of b.
 func sameMessage(a, b events.Event, m Message) bool {
-	if isDiff(m.Type) || m.Type == pollPrefix+"body" && changeID.MatchString(m.ID) {
-		return a.Source == b.Source // the ID names one change, whose data may differ in the members of hash_ignore
+	if m.IsChange {
+		return a.Source == b.Source
 	}
 	return a.Source == b.Source && a.Subject == b.Subject && a.ContentType == b.ContentType &&
 		bytes.Equal(bytes.TrimSpace(a.Data), bytes.TrimSpace(b.Data)) // white space around JSON is not stored

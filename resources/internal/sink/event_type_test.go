@@ -90,17 +90,14 @@ func TestEventTypeIsEdited(t *testing.T) {
 func TestRepeatedChangeWithOtherData(t *testing.T) {
 	s := openTypedSink(t, openEventLog(t), "device")
 	for _, test := range []struct {
-		word, id string
+		id       string
+		isChange bool
 		want     error
 	}{
-		{"added", "a", nil},
-		{"changed", "b", nil},
-		{"removed", "c", nil},
-		{"body", "71-" + strings.Repeat("0f", 16), nil},
-		{"body", "71", events.ErrConflict}, // of an event stream
-		{"item", "d", events.ErrConflict},
+		{"70-" + strings.Repeat("0f", 16), true, nil},
+		{"71-" + strings.Repeat("0f", 16), false, events.ErrConflict}, // of an event stream
 	} {
-		m := Message{ID: test.id, Source: "drm/http_poll/p", Type: "drm.http_poll." + test.word, Data: []byte(`{"at": 1}`)}
+		m := Message{ID: test.id, Source: "drm/http_poll/p", Type: "drm.http_poll.body", Data: []byte(`{"at": 1}`), IsChange: test.isChange}
 		first := deliver(t.Context(), s, []Message{m})
 		m.Data = []byte(`{"at": 2}`)
 		if again := deliver(t.Context(), s, []Message{m}); first != nil || !errors.Is(again, test.want) {

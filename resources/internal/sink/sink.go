@@ -58,6 +58,9 @@ type Message struct {
 	Epoch       int64  // epoch of the claim under which the message was received
 	Seq         uint64 // sequence number within the epoch, starting at 1
 	Node        string // ID of the holder
+	// IsChange means that drm has made ID for one change of a poll. A repetition may have other data, in the members of
+	// hash_ignore.
+	IsChange bool
 }
 
 // Options holds the dependencies that all sinks of a node share. Stdout is required.
