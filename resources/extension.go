@@ -159,6 +159,7 @@ func (o Options) newDependencies(env node.Env, meter metrics.Meter, topicFull fu
 		clients: httpclient.NewClients(egressGuard), dialer: redisconn.NewDialer(egressGuard),
 		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), allRunners: env.Runners, etcd: etcd, nodes: nodes, publish: env.Publish,
 	}
+	egressGuard.FreeDescriptors = e.clients.CloseKept
 	e.nats = natsconn.New(natsconn.Options{Guard: egressGuard, Name: e.userAgent + " " + env.Node, Log: e.log})
 	e.pulls = polling.NewSet(polling.Options{Clients: e.clients, Budgets: e.budgets, Agent: e.userAgent, Meter: meter, Log: e.log})
 	e.sinks = sink.NewSet(sink.Options{

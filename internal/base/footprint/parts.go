@@ -9,6 +9,9 @@ const (
 	eventCacheDivisor = 16 // 6.25%
 	parsingDivisor    = 32 // 3.125%: large messages, while they are parsed
 
+	// Of the 47%, the idle connections of polls get 3.125%. One with TLS takes up to idleConnSize.
+	idleConnDivisor, idleConnSize = 32, 64 << 10
+
 	// The buffers also get what nothing else uses, until live data takes this much. Above it, collections would follow
 	// each other without a pause. With 460 MiB and 20 MiB of other data, they get 233 MiB with the reserve, not 115.
 	ceilingPercent = 55
@@ -33,6 +36,9 @@ func NewWebhookBudgets() (queues []*Budget, requests *Budget) {
 
 // EventCacheSize returns the bytes of a node's cache of events.
 func EventCacheSize() int64 { return min(process.readMemory()/eventCacheDivisor, maxEventCache) }
+
+// MaxIdleConns returns the number of connections that the polls of a node may keep between requests: 512 for 1 GiB.
+func MaxIdleConns() int { return int(process.readMemory() / idleConnDivisor / idleConnSize) }
 
 // ProcessBudget returns the Budget of all buffers of this process.
 func ProcessBudget() *Budget {

@@ -44,7 +44,9 @@ type Guard struct {
 	// Descriptors is the number of open file descriptors at which resources are refused new connections. The remainder
 	// is reserved for the store and the node's own port. Zero means no limit.
 	Descriptors int
-	Meter       metrics.Meter
+	// FreeDescriptors, if not nil, closes connections that nobody needs. It is called when Descriptors is reached.
+	FreeDescriptors func()
+	Meter           metrics.Meter
 }
 
 // BlockedError is the error for an address that the Guard refused.
@@ -147,6 +149,9 @@ func (g *Guard) checkDescriptors(socket syscall.RawConn) error {
 	inUse := 0
 	if err := socket.Control(func(fd uintptr) { inUse = int(fd) }); err != nil || inUse < g.Descriptors {
 		return err
+	}
+	if g.FreeDescriptors != nil {
+		g.FreeDescriptors()
 	}
 	return fmt.Errorf("connect: refused, the %d descriptors that this node has for resources are in use; "+
 		"raise its limit of open files (LimitNOFILE, ulimit -n) or lower its --capacity%.0w", g.Descriptors, syscall.EMFILE)
@@ -299,7 +304,7 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 		return tcp.DialInMemory(ctx, addr)
 	}
 	if n.Proxy == "" {
-		return limit.Dial(ctx, g.Dialer(n), network, addr)
+		return g.dial(ctx, n, network, addr)
 	}
 	u, err := url.Parse(n.Proxy)
 	if err != nil {
@@ -312,7 +317,7 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 	if !tunnel {
 		network = "tcp"
 	}
-	conn, err := limit.Dial(ctx, g.Dialer(n), network, httpx.ASCIIAddress(net.JoinHostPort(u.Hostname(), httpx.Port(u))))
+	conn, err := g.dial(ctx, n, network, httpx.ASCIIAddress(net.JoinHostPort(u.Hostname(), httpx.Port(u))))
 	if err != nil {
 		return nil, fmt.Errorf("connect to network.proxy: %w", err)
 	}
@@ -324,6 +329,15 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 		return nil, err
 	}
 	return conn, nil
+}
+
+// dial connects to addr itself. If descriptors are short, it tries again, because FreeDescriptors has been called.
+func (g *Guard) dial(ctx context.Context, n Network, network, addr string) (net.Conn, error) {
+	conn, err := limit.Dial(ctx, g.Dialer(n), network, addr)
+	if errors.Is(err, syscall.EMFILE) {
+		return limit.Dial(ctx, g.Dialer(n), network, addr)
+	}
+	return conn, err
 }
 
 // checkProxyTarget returns an error if addr, which a proxy is to reach, is an IP address that no flag allows. The proxy

@@ -218,3 +218,19 @@ func TestGuardKeepsDescriptors(t *testing.T) {
 		}
 	}
 }
+
+// A connection succeeds at its first attempt if idle ones can give their descriptors up.
+func TestIdleConnsMakeWay(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	g := &Guard{AllowLoopback: true, Descriptors: 1}
+	g.FreeDescriptors = func() { g.Descriptors = 1 << 20 }
+	c, err := g.Connect(t.Context(), Network{}, "tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Close()
+}

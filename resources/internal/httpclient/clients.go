@@ -10,7 +10,7 @@
 //   - Every request is an ordinary one, made by net/http, with a User-Agent. The package only observes how much of the
 //     request was written (exchange.go).
 //   - The server gets a complete request at most once. Post repeats a request only if the server certainly has not
-//     processed it, or has asked for other credentials with a 401.
+//     processed it, or has asked for other credentials with a 401. Only Fetch repeats more; see Request.Finite.
 //   - An Answer is Accepted only if the whole body was written.
 //   - An Error without Sent means that the server has no complete request, or has refused it in one of those ways.
 //     With Sent, the outcome is unknown.
@@ -24,17 +24,20 @@
 package httpclient
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/egress"
@@ -62,8 +65,8 @@ const (
 	maxConns, firstConns = 256, 64
 	// maxLogins limits the concurrent logins at one token endpoint. A node that dies loses the refresh tokens of these.
 	maxLogins = 64
-	// idleTimeout is how long an unused connection is kept. Servers keep theirs longer, so they rarely close one just
-	// as it is reused.
+	// idleTimeout is how long an unused connection is kept, except by polls. Servers keep theirs longer, so they rarely
+	// close one just as it is reused.
 	idleTimeout = time.Second
 	// continueTimeout is how long a body waits for "100 Continue" before it is sent anyway.
 	continueTimeout = time.Second
@@ -94,6 +97,7 @@ type Clients struct {
 	egressGuard *egress.Guard
 	logins      limit.Servers // the token endpoints
 	asks        limit.Servers // the servers of Poster.Ask
+	kept        keptConns
 
 	mu    sync.Mutex
 	pools map[poolKey]*pool
@@ -126,15 +130,23 @@ func NewClients(egressGuard *egress.Guard) *Clients {
 	if egressGuard == nil {
 		egressGuard = &egress.Guard{}
 	}
-	return &Clients{egressGuard: egressGuard, logins: limit.Servers{MaxSize: maxLogins}, asks: limit.Servers{MaxSize: maxConns}, pools: map[poolKey]*pool{}}
+	maxKept := min(footprint.MaxIdleConns(), cmp.Or(egressGuard.Descriptors, math.MaxInt)/4)
+	return &Clients{
+		egressGuard: egressGuard, logins: limit.Servers{MaxSize: maxLogins}, asks: limit.Servers{MaxSize: maxConns},
+		kept: keptConns{maxGrowth: maxKept, owners: map[*socket]*http.Transport{}}, pools: map[poolKey]*pool{},
+	}
 }
+
+// CloseKept closes the idle connections of polls. It implements egress.Guard.FreeDescriptors.
+func (c *Clients) CloseKept() { c.kept.closeIdle() }
 
 // Close closes the idle connections.
 func (c *Clients) Close() {
+	c.CloseKept()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range c.pools {
-		for _, t := range []*transport{p.fetches, p.streams, p.calls, p.reused, p.http2, p.fresh, p.expectContinue} {
+		for _, t := range []*transport{p.streams, p.calls, p.reused, p.http2, p.fresh, p.expectContinue} {
 			t.CloseIdleConnections()
 		}
 	}
@@ -151,7 +163,7 @@ func (c *Clients) findPool(s connSettings) *pool {
 	d := &dialer{connSettings: s, egressGuard: c.egressGuard}
 	p := &pool{
 		dialer:  d,
-		fetches: newTransport(d, func(t *http.Transport) { t.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingAfter} }),
+		fetches: newTransport(d, c.kept.configure),
 		streams: newTransport(d, func(t *http.Transport) {
 			t.ReadBufferSize, t.WriteBufferSize = 2<<10, 1<<10 // each idle stream keeps them
 			t.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingAfter, MaxReceiveBufferPerStream: streamWindow}
@@ -344,6 +356,7 @@ type socket struct {
 	broken atomic.Bool   // a write has failed
 	linger atomic.Bool   // the server is about to close the connection
 	reads  atomic.Uint64 // the number of reads that have returned
+	kept   *keptConns    // that counts the connection, or nil
 }
 
 // NetConn returns the wrapped connection.
@@ -368,6 +381,9 @@ func (s *socket) Write(b []byte) (int, error) {
 // Close implements io.Closer. With linger set, it lets the server close first: the side that closes first holds its
 // port for a minute (TIME_WAIT), and Linux has 28,000 ports for connections to one server.
 func (s *socket) Close() error {
+	if s.kept != nil {
+		defer s.kept.remove(s)
+	}
 	if !s.linger.Load() {
 		return s.Conn.Close()
 	}

@@ -132,7 +132,8 @@ func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchang
 // sendOn is send on the connections of one pool.
 //
 // A request is tried on another connection only if the server certainly has not processed it: a kept connection ended
-// before the request was written, or an HTTP/2 server sent GOAWAY, REFUSED_STREAM or HTTP_1_1_REQUIRED.
+// before the request was written, or an HTTP/2 server sent GOAWAY, REFUSED_STREAM or HTTP_1_1_REQUIRED. The exception is
+// a poll, whose kept connection the server may be closing for idleness at that moment.
 func (p *Poster) sendOn(ctx context.Context, pool *pool, r *request) (*http.Response, *exchange, error) {
 	for try := 1; ; try++ {
 		if err := fence.Cause(ctx); err != nil {
@@ -163,7 +164,8 @@ func (p *Poster) sendOn(ctx context.Context, pool *pool, r *request) (*http.Resp
 			state.sent, err = false, readCloseReason(state.conn)
 		}
 		sent := state.sent && !unprocessed && !isCertificateAlert(err)
-		if sent || !unprocessed && !state.reused || try == maxTries {
+		wasClosedIdle := r.mode == modeFetch && try == 1 && state.http1 && !state.gotResponse && !fence.Ended(ctx)
+		if sent && !wasClosedIdle || !unprocessed && !state.reused || try == maxTries {
 			return nil, nil, p.newError(r.url, fence.PreferCauseIfEnded(ctx, err), sent)
 		}
 	}

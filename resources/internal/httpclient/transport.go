@@ -10,8 +10,8 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 )
 
-// maxSilence is how long a request may wait, with nothing at all arriving on its HTTP/2 connection, before that
-// connection is retired. A needless retirement costs one handshake, which HTTP/1.1 would have needed too.
+// maxSilence is how long a request may wait, with nothing at all arriving on its HTTP/2 connection, before the next
+// request retires that connection. A needless retirement costs one handshake, which HTTP/1.1 would have needed too.
 const maxSilence = time.Second
 
 // transport is an http.Transport that can retire the HTTP/2 connections to a server: they get no more requests, finish
@@ -25,6 +25,7 @@ type transport struct {
 
 	create     func() *http.Transport
 	successors sync.Map // *http.Transport by host:port
+	silences   sync.Map // by host:port, a func() that retires a connection if it is still silent
 }
 
 // newTransport returns a transport for HTTP/1.1 and HTTP/2 that connects through d. configure changes the defaults.
@@ -46,17 +47,21 @@ func newTransport(d *dialer, configure func(*http.Transport)) *transport {
 }
 
 // RoundTrip implements http.RoundTripper for the request of an exchange. It returns when the response headers have
-// arrived, and meanwhile retires a connection that is silent for maxSilence.
+// arrived. It avoids a connection that has been silent since maxSilence before.
 func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.URL.Scheme != "https" {
 		return t.Transport.RoundTrip(req)
 	}
 	server := net.JoinHostPort(req.URL.Hostname(), httpx.Port(req.URL))
+	if retireIfSilent, ok := t.silences.Load(server); ok {
+		retireIfSilent.(func())()
+		t.silences.Delete(server)
+	}
 	x, current := exchangeOf(req.Context()), t.Transport
 	if successor, ok := t.successors.Load(server); ok {
 		current = successor.(*http.Transport)
 	}
-	x.watch.begin(func() { t.replace(server, current) })
+	x.watch.begin(func() { t.replace(server, current) }, func(check func()) { t.silences.Store(server, check) })
 	defer x.watch.stopTimer()
 	return current.RoundTrip(req)
 }
@@ -70,7 +75,7 @@ func (t *transport) replace(server string, old *http.Transport) {
 	}
 }
 
-// CloseIdleConnections closes the idle connections, except retired ones, which close themselves after idleTimeout.
+// CloseIdleConnections closes the idle connections, except retired ones, which close after their idle timeout.
 func (t *transport) CloseIdleConnections() {
 	t.Transport.CloseIdleConnections()
 	for _, successor := range t.successors.Range {
@@ -81,28 +86,36 @@ func (t *transport) CloseIdleConnections() {
 // connWatch retires the HTTP/2 connection of one request. It is safe for concurrent use.
 type connWatch struct {
 	mu      sync.Mutex
-	replace func()      // replaces the request's http.Transport
-	timer   *time.Timer // nil until the request has an HTTP/2 connection
+	replace func()       // replaces the request's http.Transport
+	suspect func(func()) // leaves a call to the server's next request
+	timer   *time.Timer  // nil until the request has an HTTP/2 connection
 }
 
-// begin records how to replace the http.Transport that is about to get the request.
-func (w *connWatch) begin(replace func()) {
+// begin records the functions for the http.Transport that is about to get the request.
+func (w *connWatch) begin(replace func(), suspect func(func())) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.replace = replace
+	w.replace, w.suspect = replace, suspect
 }
 
-// startTimer retires conn, an HTTP/2 connection, if nothing arrives on it within maxSilence.
+// startTimer has conn, an HTTP/2 connection, retired by a request that comes after maxSilence, if nothing has arrived on
+// it by then. So a poll whose server takes 2 s keeps its connection, unless it shares it.
 func (w *connWatch) startTimer(conn *tls.Conn) {
 	w.stopTimer() // net/http may move a request to another connection
 	s := conn.NetConn().(*socket)
 	reads := s.reads.Load()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	replace, suspect := w.replace, w.suspect
 	w.timer = time.AfterFunc(maxSilence, func() {
-		if s.reads.Load() == reads {
-			w.retireConn()
+		if s.reads.Load() != reads {
+			return
 		}
+		suspect(func() {
+			if s.reads.Load() == reads {
+				replace()
+			}
+		})
 	})
 }
 
