@@ -8,7 +8,8 @@
 // The package guarantees:
 //   - Delivery is at least once. The validators, the cursor and the delivered items are stored only after the sink has
 //     accepted the messages, in one write fenced by the claim's epoch. If a holder dies in between, its successor finds
-//     the same data and sends it with the same ids.
+//     the same data and sends it with the same ids. The exception is a body that has changed in two polls in a row, and
+//     not yet come to rest: the successor sends what it finds, with a new id (record.reserveChanges).
 //   - A holder that stops cleanly, even in the middle of a list, goes on delivering the response that it has for as
 //     long as the stop allows, and records the items that the sink has accepted.
 //   - While the sink rejects the last messages, polling goes on with the cursor from before them, until a later message
@@ -187,7 +188,7 @@ func (p *poller) close() {
 	p.feed.CloseBuffer(completeUntil)
 	ctx, cancel := limit.WithTimeout(p.store.held, timeouts.FinalWrite.Duration(), nil).FixDeadline()
 	defer cancel()
-	if err := p.store.writeSettled(ctx, nil); err != nil && p.store.held.Err() == nil {
+	if err := p.store.writeLast(ctx); err != nil && p.store.held.Err() == nil {
 		p.feed.Log(slog.LevelWarn, "progress not written: the last messages will be delivered again", "err", err)
 	}
 }

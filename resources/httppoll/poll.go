@@ -159,7 +159,8 @@ func (r *round) queueChange(p *page) error {
 	}
 	r.record.Print, r.record.Content = raw, content
 	if !r.out.isExisting(p) {
-		r.record.Changes = cmp.Or(r.record.Changes, r.record.Spec) + 1 // beyond those of a deleted resource of this name
+		// The first count is beyond those of a deleted resource of this name, which grew by less for each revision.
+		r.record.Changes = cmp.Or(r.record.Changes, r.record.Spec*reservedChanges) + 1
 		r.queueBody(p, content, fmt.Sprintf("%d-%s", r.record.Changes, raw))
 	}
 	return nil

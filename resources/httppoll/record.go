@@ -3,8 +3,9 @@ package httppoll
 import (
 	"crypto/sha256"
 	"encoding/hex"
-	"fmt"
+	"strconv"
 
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources/internal/polling"
 )
@@ -31,6 +32,30 @@ type record struct {
 	OwnFrom uint64 `json:"own_from,omitempty"`
 
 	Account control.Stamp `json:"account,omitzero"`
+
+	reserved int64 // if not 0, the count that is stored in place of Changes, with an unknown body; see reserveChanges
+}
+
+// reservedChanges is the number of changes in a row that share one write.
+const reservedChanges = 1000
+
+// reserveChanges spares the writes for a body that changes at every poll. r follows old, and is such a change. From now
+// on the body is stored as unknown, so after a crash the next holder delivers whatever it finds. The stored count is
+// ahead, so that no message id is used twice. It reports whether that needs a write.
+func (r *record) reserveChanges(old record) (needsWrite bool) {
+	if r.reserved = old.reserved; r.Changes < r.reserved {
+		return false
+	}
+	r.reserved = r.Changes + reservedChanges
+	return true
+}
+
+// encode returns the stored form of r.
+func (r record) encode() ([]byte, error) {
+	if r.reserved > 0 {
+		r.Changes, r.Print, r.Content, r.Reading, r.Validators = r.reserved, "", "", "", polling.Validators{}
+	}
+	return scan.EncodeJSON(r)
 }
 
 // responseState holds hashes of the last request and its response.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/polling"
 	"github.com/drm-cluster/drm/resources/internal/sink"
@@ -38,6 +38,8 @@ type store struct {
 	unsaved   bool   // record is to be written as soon as recordAt is settled
 	writtenAt time.Time
 	earlier   *record // settled and not yet written, while record is not settled; usually nil
+
+	hasChanged bool // the last poll has delivered a changed body
 
 	window    *dedupeWindow
 	entities  entityTable
@@ -153,14 +155,28 @@ func (s *store) saveRecord(r record, refresh []uint64) error {
 	old := s.record
 	long := time.Duration(s.spec.Interval) >= polling.Long // the next holder must know whether a poll was missed
 	moved := old.EventID != r.EventID || old.Stream != r.Stream
-	urgent := len(refresh)+len(s.unsettled) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Print != r.Print || old.Changes != r.Changes || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
+	urgent := len(refresh)+len(s.unsettled) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
 	urgent = urgent || old.Hashes != r.Hashes && s.spec.Emit == emitItems
 	urgent = urgent || old.Length != r.Length || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping || old.Listing.Interrupted != r.Listing.Interrupted
 	urgent = urgent || old.KnownAtRefusal != r.KnownAtRefusal
+	hasChanged := old.Changes != r.Changes
+	// The sink event is left out, because a webhook must not get a body twice.
+	if r.reserved = 0; hasChanged && s.hasChanged && !urgent && s.spec.Sink.Type() != metrics.SinkEvent {
+		urgent = r.reserveChanges(old)
+	} else {
+		urgent = urgent || hasChanged || old.Print != r.Print || old.reserved > 0
+	}
+	s.hasChanged = hasChanged
 	changed := (old.Validators != r.Validators || old.responseState != r.responseState) && s.spec.Emit != emitDiff // see load
 	s.setRecord(r)
 	s.unsaved = s.unsaved || urgent || changed && time.Since(s.writtenAt) >= lazyWriteInterval
 	return s.writeSettled(s.held, refresh)
+}
+
+// writeLast is writeSettled at the end of a run. It stores a body that was stored as unknown.
+func (s *store) writeLast(ctx context.Context) error {
+	s.unsaved, s.record.reserved = s.unsaved || s.record.reserved > 0, 0
+	return s.writeSettled(ctx, nil)
 }
 
 // setRecord replaces the record in memory with one that has passed all queued messages.
@@ -195,7 +211,7 @@ func (s *store) writeSettled(ctx context.Context, refresh []uint64) error {
 		due, s.unsaved = &s.record, false
 	}
 	if due != nil {
-		value, err := scan.EncodeJSON(due)
+		value, err := due.encode()
 		if err != nil {
 			return err
 		}
