@@ -169,6 +169,9 @@ func (p *Page) Pending() []Ask {
 	a := &p.book.asks
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if len(a.pending[p.key]) == 0 { // each poll asks twice
+		return nil
+	}
 	return slices.SortedFunc(maps.Values(a.pending[p.key]), func(x, y Ask) int {
 		return cmp.Or(cmp.Compare(x.Rev, y.Rev), cmp.Compare(x.Name, y.Name))
 	})

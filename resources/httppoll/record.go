@@ -103,14 +103,15 @@ func (r *record) setRequest(s *spec, asked string) {
 // hashPollSettings returns a hash of url and of the spec fields that determine the request and how its response is
 // used.
 func (s *spec) hashPollSettings(url string) string {
-	return shortHash(url, s.Method, s.Body.text, s.Emit, s.Items.String(), s.ID.String(), s.Filter.String(), s.Transform.String(), fmt.Sprint(s.HashIgnore))
+	return shortHash(url, s.Method, s.Body.text, s.Emit, s.Items.String(), s.ID.String(), s.Filter.String(), s.Transform.String(), s.ignoredText)
 }
 
 // shortHash returns a 64-bit hash of parts, in hexadecimal.
 func shortHash(parts ...string) string {
-	sum := sha256.New()
+	text := make([]byte, 0, 256)
 	for _, part := range parts {
-		fmt.Fprintf(sum, "%d:%s", len(part), part)
+		text = append(append(strconv.AppendInt(text, int64(len(part)), 10), ':'), part...)
 	}
-	return hex.EncodeToString(sum.Sum(nil)[:8])
+	sum := sha256.Sum256(text)
+	return hex.EncodeToString(sum[:8])
 }

@@ -3,6 +3,7 @@ package httppoll
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"net/url"
 	"strings"
 
@@ -34,7 +35,7 @@ func (b *requestBody) UnmarshalJSON(raw []byte) error {
 
 // checkRequest compiles and validates the requests.
 func (s *spec) checkRequest() error {
-	s.writtenURL, s.Spec.Body = s.URL, s.Body.text
+	s.writtenURL, s.Spec.Body, s.ignoredText = s.URL, s.Body.text, fmt.Sprint(s.HashIgnore)
 	s.requests = paging.Plan{Request: &s.Spec, Query: s.Query, Headers: s.Headers, Body: s.Body.template, CursorParam: s.Cursor.Param}
 	return s.Pagination.Compile(&s.requests)
 }
@@ -42,6 +43,9 @@ func (s *spec) checkRequest() error {
 // describeQuery returns the query without a cursor, a time or the secrets of expressions. Stored hashes of the result
 // identify what a spec requests, so it must not change between releases.
 func (s *spec) describeQuery() string {
+	if len(s.Query) == 0 {
+		return ""
+	}
 	if _, err := s.Body.template.Fill(paging.Env{}, s.Secrets); err != nil {
 		return ""
 	}

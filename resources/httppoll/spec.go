@@ -61,6 +61,7 @@ type spec struct {
 	Notify       notice.Spec `json:"notify"`
 
 	writtenURL    string // URL is its outline
+	ignoredText   string // HashIgnore as it enters hashPollSettings
 	streamSubject string // a hash of the request without its credentials, so that a new token keeps a stream's position
 	requests      paging.Plan
 	keyMembers    []string // of an entity, those that id and filter need; nil for all

@@ -95,7 +95,7 @@ func (p *Poster) newChain(ctx context.Context, r Request) (c *chain, err error) 
 	if err != nil {
 		return nil, err
 	}
-	c.first, err = url.Parse(r.URL)
+	c.first, err = reparse(c.origin, p.target.URL, r.URL)
 	if err != nil || !SameOrigin(c.first, c.origin) {
 		return c, err
 	}
@@ -106,8 +106,16 @@ func (p *Poster) newChain(ctx context.Context, r Request) (c *chain, err error) 
 	if err := r.Fill(&c.request, c.token); err != nil {
 		return nil, err
 	}
-	c.first, err = url.Parse(c.request.URL)
+	c.first, err = reparse(c.first, r.URL, c.request.URL)
 	return c, err
+}
+
+// reparse parses the URL to. u is the result for the URL from, which is usually the same.
+func reparse(u *url.URL, from, to string) (*url.URL, error) {
+	if to == from {
+		return u, nil
+	}
+	return url.Parse(to)
 }
 
 // followRedirects sends the request of c, and returns the first response that is not to be followed.
@@ -141,18 +149,21 @@ func (p *Poster) followRedirects(ctx context.Context, c *chain) (*Response, erro
 // buildHeader returns the headers for the URL to. They include the target's headers and credentials only if trusted is
 // true.
 func (c *chain) buildHeader(to *url.URL, trusted bool) (http.Header, error) {
-	r, header, own := &c.request, http.Header{}, http.Header{}
+	r, header := &c.request, http.Header{}
 	if trusted {
-		maps.Copy(own, c.credentials)
+		maps.Copy(header, c.credentials)
 	}
-	maps.Copy(own, r.Header)
+	maps.Copy(header, r.Header)
 	if trusted && r.FillHeader != nil {
-		if err := r.FillHeader(own, to.String()); err != nil {
+		if err := r.FillHeader(header, to.String()); err != nil {
 			return nil, err
 		}
 	}
-	maps.Copy(header, r.Default)
-	maps.Copy(header, own)
+	for name, values := range r.Default {
+		if _, isSet := header[name]; !isSet {
+			header[name] = values
+		}
+	}
 	c.cookies.addCookies(to, header)
 	return header, nil
 }

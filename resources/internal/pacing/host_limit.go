@@ -3,8 +3,8 @@ package pacing
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/specs"
@@ -49,7 +49,7 @@ func nameRetries(name string) string { return "retries of " + name }
 
 // nameLimit returns the name of the limit that the resources of group with the given rate share.
 func nameLimit(group string, perSecond float64) string {
-	return fmt.Sprint("host_limit ", perSecond, " ", group)
+	return "host_limit " + strconv.FormatFloat(perSecond, 'g', -1, 64) + " " + group
 }
 
 // Join makes the values of a run count as those of its group, until the run calls leave.

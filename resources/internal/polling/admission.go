@@ -33,7 +33,7 @@ func (x *exchange) admit(ctx context.Context) (disconnect func(), err error) {
 	isContinuous := !x.isStreaming() && time.Duration(x.spec.Interval) <= maxContinuousInterval
 	disconnect, f := x.connector.Admit(ctx, pipeline.Attempt{
 		Timeout: time.Duration(x.spec.Timeout), Continuous: isContinuous,
-		Server: httpx.HostOf(x.URL), Limit: x.stream.ConnectLimit, Prepare: x.prepare, Retract: func() { x.releaseHost() },
+		Server: x.server, Limit: x.stream.ConnectLimit, Prepare: x.prepare, Retract: func() { x.releaseHost() },
 	})
 	if f == nil {
 		return disconnect, nil
@@ -53,6 +53,9 @@ func (x *exchange) showWait(reason error) {
 // prepare is pipeline.Attempt.Prepare. It waits for host_limit, and logs in if the request needs a token. The limit
 // covers the login only if that goes to the poll's host, because it would otherwise slow the polls down for nothing.
 func (x *exchange) prepare(ctx context.Context) error {
+	if x.spec.Auth == (httpclient.Auth{}) {
+		return x.acquireHost(ctx)
+	}
 	if !hasSameHostName(x.spec.Auth.LoginURL(), x.spec.URL) {
 		if err := x.logIn(ctx); err != nil {
 			return err
@@ -73,7 +76,7 @@ func hasSameHostName(a, b string) bool {
 
 // logIn gets the token of the request, if it needs one.
 func (x *exchange) logIn(ctx context.Context) error {
-	if x.spec.Auth == (httpclient.Auth{}) || httpx.HostOf(x.URL) != httpx.HostOf(x.spec.URL) {
+	if x.server != httpx.HostOf(x.spec.URL) {
 		return nil
 	}
 	timeout := limit.WithTimeout(ctx, time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout))

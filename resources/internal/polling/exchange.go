@@ -18,7 +18,6 @@ import (
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/stream"
 )
@@ -27,6 +26,7 @@ import (
 type exchange struct {
 	*Loop
 	Question
+	server      string // the host:port of the URL
 	releaseHost func() // releases the host_limit slot; idempotent
 
 	answer   *Answer
@@ -48,7 +48,12 @@ func (x *exchange) run(ctx context.Context) error {
 		x.releaseHost()
 	}()
 	var err error
-	footprint.Apart(func() { err = x.doRequest(timeout) }) // a goroutine that reads a stream keeps a small stack
+	if x.hasReadBody {
+		err = x.doRequest(timeout)
+	} else {
+		footprint.Apart(func() { err = x.doRequest(timeout) }) // a goroutine that reads a stream keeps a small stack
+	}
+	x.hasReadBody = err == nil && !x.answer.Streamed
 	timeout.Stop()
 	x.timedOut = fence.Ended(timeout)
 	if err != nil {
@@ -116,14 +121,14 @@ func (x *exchange) doRequest(ctx context.Context) error {
 		x.answer.Unchanged = true
 	case notModified || !specs.HasStatus(x.spec.SuccessStatus, resp.Status):
 		failure := x.rejectStatus(x.answer, resp.Bare, readErrorBody(resp))
-		x.connector.RecordResponse(httpx.HostOf(x.URL), failure.classify())
+		x.connector.RecordResponse(x.server, failure.classify())
 		return failure
 	case resp.Status == http.StatusNoContent && x.isStreaming():
 		failure := newTrouble("open the stream of %s: the server responded 204 No Content, which asks clients not to reconnect", x.spec.Secrets.RedactURL(x.URL))
 		failure.Asked = max(x.answer.Asked, time.Duration(x.spec.Interval))
 		return failure
 	}
-	if x.connector.RecordResponse(httpx.HostOf(x.URL), nil); x.answer.Unchanged {
+	if x.connector.RecordResponse(x.server, nil); x.answer.Unchanged {
 		return nil
 	}
 	x.serverTime += time.Since(startedAt)
@@ -146,9 +151,9 @@ func (x *exchange) fetch(ctx context.Context) (*httpclient.Response, error) {
 		Finite: x.Events == nil || x.stream.Mode == stream.Never || x.stream.Finite && !x.isStreaming(),
 	}
 	r.Header.Set(cluster.FenceHeader, strconv.FormatInt(x.claim.Epoch, 10))
-	for name, value := range map[string]string{"Last-Event-ID": x.LastID, "If-None-Match": x.ETag, "If-Modified-Since": x.LastModified} {
-		if value != "" {
-			r.Header.Set(name, value)
+	for _, h := range [...][2]string{{"Last-Event-ID", x.LastID}, {"If-None-Match", x.ETag}, {"If-Modified-Since", x.LastModified}} {
+		if h[1] != "" {
+			r.Header.Set(h[0], h[1])
 		}
 	}
 	if x.Prepare != nil {
@@ -156,7 +161,7 @@ func (x *exchange) fetch(ctx context.Context) (*httpclient.Response, error) {
 			return nil, newTrouble("poll: %w", err)
 		}
 	}
-	if json.Valid(r.Body) {
+	if len(r.Body) > 0 && json.Valid(r.Body) {
 		r.Default.Set("Content-Type", "application/json")
 	}
 	if x.stream.Framing != stream.SSE {

@@ -43,6 +43,7 @@ type Loop struct {
 	connector   pipeline.Connector // admits each request, and decides when a stream is reconnected
 	stream      *stream.Stream
 	timedOut    bool // the last request has done so
+	hasReadBody bool // the last request has had a whole response, so the next one is not expected to open a stream
 }
 
 // Outcome is the result of a poll that did not fail.
@@ -97,7 +98,12 @@ func (l *Loop) Run(poll func(began time.Time) (Outcome, error)) error {
 			return err
 		}
 		var err error
-		footprint.Apart(func() { err = l.pollAndAnswer(poll) })
+		footprint.Apart(func() {
+			if l.hasReadBody {
+				footprint.GrowStackForRequest()
+			}
+			err = l.pollAndAnswer(poll)
+		})
 		if err != nil {
 			return err
 		}

@@ -67,7 +67,7 @@ type Question struct {
 
 // Ask makes a request when the limits admit it. Its error is a *Trouble, an error of q.Events, or the cause of ctx.
 func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
-	x := &exchange{Loop: l, Question: q, releaseHost: func() {}}
+	x := &exchange{Loop: l, Question: q, server: httpx.HostOf(q.URL), releaseHost: func() {}}
 	disconnect, err := x.admit(ctx)
 	if err == nil {
 		defer disconnect()
