@@ -14,6 +14,8 @@ import (
 
 const (
 	turns = 3
+	// goalRelease is the commit of release 0.7; see workload.earlierGoal.
+	goalRelease = "5fef99d7"
 	// connectSettleDelay outlasts the 5 s in which drm collects garbage early after opening many connections.
 	connectSettleDelay = 7 * time.Second
 )
@@ -31,7 +33,6 @@ type comparison struct {
 // variant is one configuration of drm.
 type variant struct {
 	current, earlier *contestant // earlier is the -beside build, or nil
-	goal             float64
 }
 
 // measureWorkload compares drm with the peers of p's workload. Each row has the median and the range of the turns.
@@ -57,27 +58,31 @@ func (b *bench) measureWorkload(ctx context.Context, p part, n int) ([]row, erro
 
 // startContestants returns when all contestants are connected and have settled.
 func (m *comparison) startContestants(ctx context.Context) error {
-	m.addVariant(ctx, "drm", false, m.goal)
-	if m.reuseGoal > 0 {
-		m.addVariant(ctx, "drm with at_least_once and reuse", true, m.reuseGoal)
+	m.addVariant(ctx, "drm", m.workload)
+	if w := *m.workload; w.reuseGoal > 0 {
+		w.reuse, w.goal = true, w.reuseGoal
+		m.addVariant(ctx, "drm with at_least_once and reuse", &w)
+	}
+	if w := *m.workload; w.randomGoal > 0 {
+		w.randomIDs = true
+		m.addVariant(ctx, "drm with random ids", &w)
 	}
 	for _, p := range m.peers {
-		m.ofPeers = append(m.ofPeers, m.addContestant(p.name, filepath.Join(m.b.peerDir, p.dir), p.start))
+		m.ofPeers = append(m.ofPeers, m.addContestant(m.workload, p.name, filepath.Join(m.b.peerDir, p.dir), p.start))
 	}
-	if err := m.runTogether(func(c *contestant) error { return c.start(ctx, m.b.dir) }); err != nil || m.n == 1 {
+	if err := m.runTogether(func(c *contestant) error { return c.start(ctx, m.b.dir) }); err != nil || m.n == 1 && m.messages > 0 {
 		return err
 	}
 	return sleep(ctx, connectSettleDelay)
 }
 
 // addVariant adds the current build of drm, and the -beside build if it has the fields that the workload uses.
-func (m *comparison) addVariant(ctx context.Context, name string, reuse bool, goal float64) {
-	start := func(ctx context.Context, c *contestant) error { return startDRM(ctx, c, reuse) }
-	v := variant{current: m.addContestant(name, m.b.program, start), goal: goal}
+func (m *comparison) addVariant(ctx context.Context, name string, w *workload) {
+	v := variant{current: m.addContestant(w, name, m.b.program, startDRM)}
 	if m.b.earlierProgram != "" {
 		name += " at " + m.b.beside
-		if kind, spec := m.makeSpec(0, "example.com", "example.com", reuse); acceptsSpec(ctx, m.b.earlierProgram, kind, spec) {
-			v.earlier = m.addContestant(name, m.b.earlierProgram, start)
+		if kind, spec := w.makeSpec(0, w.source.urlPrefix("example.com"), "example.com"); acceptsSpec(ctx, m.b.earlierProgram, kind, spec) {
+			v.earlier = m.addContestant(w, name, m.b.earlierProgram, startDRM)
 		} else {
 			fmt.Fprintf(os.Stderr, "without %s, which rejects the spec … ", name)
 		}
@@ -85,8 +90,8 @@ func (m *comparison) addVariant(ctx context.Context, name string, reuse bool, go
 	m.variants = append(m.variants, v)
 }
 
-func (m *comparison) addContestant(name, program string, start func(context.Context, *contestant) error) *contestant {
-	c := &contestant{workload: m.workload, n: m.n, name: name, program: program, startProgram: start}
+func (m *comparison) addContestant(w *workload, name, program string, start func(context.Context, *contestant) error) *contestant {
+	c := &contestant{workload: w, n: m.n, name: name, program: program, startProgram: start}
 	m.all = append(m.all, c)
 	return c
 }
@@ -123,7 +128,7 @@ func (m *comparison) takeTurns(ctx context.Context) error {
 			}
 		}
 	}
-	if m.idle {
+	if m.idleFor > 0 {
 		return m.takeTurnsTogether(ctx, stayIdle)
 	}
 	return nil
@@ -139,7 +144,7 @@ func (m *comparison) takeTurnsTogether(ctx context.Context, load turnLoad) (err 
 // reportTurn returns the rows of one turn: each contestant's cost, and drm's ratio to each peer.
 func (m *comparison) reportTurn(part string, turn int) (rows []row) {
 	what, unit, scale := "CPU time per message", "µs", 1e6
-	if m.idle {
+	if m.idleFor > 0 {
 		what, unit, scale = "share of a core", "%", 100
 	}
 	makeRow := func(v variant, what, unit string, figure func(cost) float64) row {
@@ -157,17 +162,37 @@ func (m *comparison) reportTurn(part string, turn int) (rows []row) {
 	}
 	for _, v := range m.variants {
 		withGoal := len(rows)
-		addCost(v)
-		if !m.idle {
+		if addCost(v); m.idleFor == 0 {
 			withGoal = len(rows)
 		}
 		for _, p := range m.ofPeers {
 			rows = append(rows, makeRow(v, "  "+v.current.name+" / "+p.name, "", func(c cost) float64 { return c.total / p.costs[turn].total }))
 		}
-		rows[withGoal] = rows[withGoal].atMost(v.goal)
+		if v.current.goal > 0 {
+			rows[withGoal] = rows[withGoal].atMost(v.current.goal)
+		}
+		rows = append(rows, m.compareOwn(v, turn)...)
 	}
 	for _, p := range m.ofPeers {
 		addCost(variant{current: p})
+	}
+	return rows
+}
+
+// compareOwn returns the rows that compare v with another drm, and for polls over TLS, the row of their handshakes.
+func (m *comparison) compareOwn(v variant, turn int) (rows []row) {
+	addRatio := func(other *contestant, goal float64) {
+		ratio := v.current.costs[turn].total / other.costs[turn].total
+		rows = append(rows, valueRow("  "+v.current.name+" / "+other.name, m.n, ratio, "").atMost(goal))
+	}
+	if v.current.randomIDs {
+		addRatio(m.variants[0].current, m.randomGoal)
+	}
+	if v.earlier != nil && m.earlierGoal > 0 && m.b.beside == goalRelease {
+		addRatio(v.earlier, m.earlierGoal)
+	}
+	if m.secure && m.source == fromPolls {
+		rows = append(rows, valueRow("  TLS handshakes per poll", m.n, v.current.costs[turn].handshakes, "").exactly(0))
 	}
 	return rows
 }

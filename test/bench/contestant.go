@@ -34,7 +34,8 @@ type contestant struct {
 	dir       string
 	log       *os.File
 	remote    *remote
-	redisAddr string // empty unless the sink is Redis
+	hosts     tlsHosts // in front of remote, if the workload is secure
+	redisAddr string   // empty unless the sink is Redis
 	pid       int
 	storePIDs []int // of etcd, PostgreSQL and Redis
 	cleanups  []func()
@@ -57,8 +58,14 @@ func (c *contestant) start(ctx context.Context, below string) (err error) {
 		return err
 	}
 	c.onClose(func() { _ = c.log.Close() })
-	c.remote = startRemote(c.changing)
+	c.remote = startRemote(c.workload)
 	c.onClose(c.remote.server.Close)
+	if c.secure {
+		c.onClose(c.hosts.close)
+		if err := c.hosts.listen(ctx, c.caFile(), c.remote.server.Config.Handler); err != nil {
+			return err
+		}
+	}
 	c.countArrived = func() (int, error) { return int(c.remote.arrived.Load()), nil }
 	if c.toRedis {
 		if err := c.startRedis(); err != nil {
@@ -71,6 +78,17 @@ func (c *contestant) start(ctx context.Context, below string) (err error) {
 	return waitFor(ctx, "the connections", func() (bool, error) {
 		return len(c.remote.listFeeds()) >= c.n || int(c.remote.polls.Load()) >= c.n, nil
 	})
+}
+
+func (c *contestant) caFile() string { return filepath.Join(c.dir, "ca.crt") }
+
+// urlPrefix returns the URL of websocket, poll or webhook i, without its number.
+func (c *contestant) urlPrefix(i int) string {
+	plain := c.source.urlPrefix(c.remote.address)
+	if c.secure {
+		return strings.Replace(plain, c.remote.server.URL, c.hosts.formatOrigin(i), 1)
+	}
+	return plain
 }
 
 // startRedis starts the server that is the contestant's sink.
@@ -97,6 +115,9 @@ func (c *contestant) startRedis() error {
 // attachCommand makes cmd write its messages to the remote side, through a pipe, and gives it the signing key.
 func (c *contestant) attachCommand(cmd *exec.Cmd) {
 	cmd.Stdout, cmd.Stderr, cmd.Env = c.remote, c.log, append(cmd.Environ(), secretVariable)
+	if c.secure {
+		cmd.Env = append(cmd.Env, "SSL_CERT_FILE="+c.caFile())
+	}
 }
 
 // startProcess starts cmd, which gets the signal stop when the contestant is closed or this process dies. user may be

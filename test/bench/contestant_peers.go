@@ -35,7 +35,7 @@ type object = map[string]any
 func startBenthos(_ context.Context, c *contestant) error {
 	var inputs []object
 	for i := range c.n {
-		url := fmt.Sprint(c.source.urlPrefix(c.remote.address), i)
+		url := fmt.Sprint(c.urlPrefix(i), i)
 		if c.source == fromPolls {
 			inputs = append(inputs, object{"generate": object{"interval": pollInterval.String(), "mapping": fmt.Sprintf("root = \"\"\nmeta url = %q", url)}})
 		} else {
@@ -65,7 +65,7 @@ func startBenthos(_ context.Context, c *contestant) error {
 }
 
 func startNodeScript(_ context.Context, c *contestant) error {
-	config := object{"urlPrefix": c.source.urlPrefix(c.remote.address), "count": c.n, "shaped": c.shaped, "redis": c.redisAddr, "stream": redisStream}
+	config := object{"urlPrefix": c.urlPrefix(0), "count": c.n, "shaped": c.shaped, "redis": c.redisAddr, "stream": redisStream}
 	if c.source == fromPolls {
 		config["pollInterval"] = pollInterval.Milliseconds()
 	}
@@ -103,9 +103,9 @@ func startRiver(ctx context.Context, c *contestant) error {
 	c.publish = func(ctx context.Context, webhook int, events []json.RawMessage) error {
 		var jobs []object
 		for _, data := range events {
-			jobs = append(jobs, object{"url": fmt.Sprint(c.source.urlPrefix(c.remote.address), webhook), "data": data})
+			jobs = append(jobs, object{"url": fmt.Sprint(c.urlPrefix(webhook), webhook), "data": data})
 		}
-		return postBatch(ctx, "http://"+address, "application/json", jobs)
+		return postJSON(ctx, "http://"+address, "application/json", jobs)
 	}
 	return waitFor(ctx, "the listener", func() (bool, error) {
 		conn, err := net.Dial("tcp", address)

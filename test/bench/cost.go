@@ -16,21 +16,21 @@ import (
 )
 
 // cost is the CPU time of a turn, in seconds per unit of its load: of all of a contestant's processes, and of its
-// stores alone.
-type cost struct{ total, stores float64 }
+// stores alone. handshakes is the number of TLS connections per unit.
+type cost struct{ total, stores, handshakes float64 }
 
 // measureTurn runs load, and records its cost.
 func (c *contestant) measureTurn(ctx context.Context, turn int, load turnLoad) error {
 	if _, err := os.Stat("/proc/thread-self/children"); err != nil {
 		return fmt.Errorf("list child processes, which needs a kernel with CONFIG_PROC_CHILDREN: %w", err)
 	}
-	own, stores := sumCPUTime(c.pid), sumCPUTime(c.storePIDs...)
+	own, stores, handshakes := sumCPUTime(c.pid), sumCPUTime(c.storePIDs...), c.hosts.handshakes.Load()
 	units, err := load(ctx, c)
 	if err != nil {
 		return err
 	}
 	own, stores = sumCPUTime(c.pid)-own, sumCPUTime(c.storePIDs...)-stores
-	c.costs[turn] = cost{total: (own + stores).Seconds() / units, stores: stores.Seconds() / units}
+	c.costs[turn] = cost{total: (own + stores).Seconds() / units, stores: stores.Seconds() / units, handshakes: float64(c.hosts.handshakes.Load()-handshakes) / units}
 	return nil
 }
 

@@ -16,8 +16,8 @@
 // connection (package recorder). Other parts measure claims, plans and etcd with nodes in this process, whose runners
 // only wait (package benchmark). Each part gets a new etcd process, with fsync enabled.
 //
-// The parts from fast to idle compare drm's CPU time with that of Benthos, River and a Node.js script, which are in the
-// module ./peers. Feeds and polls need node and npm, many-redis also redis-server, and hook-burst and idle need
+// The parts from fast to rest compare drm's CPU time with that of Benthos, River and a Node.js script, which are in the
+// module ./peers. Feeds and polls need node and npm, many-redis also redis-server, and those with River need
 // PostgreSQL's server. Run them on an idle machine: load makes messages arrive in bursts, which hides the cost of
 // waking up. Ratios between 0.8 and 1.25 are a tie.
 //
@@ -222,8 +222,13 @@ var parts = []part{
 	{name: "many-redis", description: "like many, but to a Redis stream, beside Node.js", sizes: []int{1_000}, workload: &slowFeedsToRedis},
 	{name: "polls-same", description: "CPU time per poll of URLs that never change, every 2 s, beside Benthos and Node.js", sizes: []int{1_000}, workload: &unchangedPolls},
 	{name: "polls-new", description: "the same with URLs that always change", sizes: []int{1_000}, workload: &changedPolls},
+	{name: "polls-tls", description: "like polls-same, with an HTTPS host for each, beside Benthos", sizes: []int{90}, workload: &securePolls},
 	{name: "hook-burst", description: "CPU time per signed webhook, published in batches of 100, beside River", sizes: []int{1}, workload: &webhookBurst},
-	{name: "idle", description: "share of a core that a node and its etcd use after such bursts, beside River and PostgreSQL", sizes: []int{1}, workload: &idleNode},
+	{name: "burst-uuid", description: "the same with random ids, beside ascending ones", sizes: []int{1}, workload: &randomBurst},
+	{name: "hook-1000", description: "CPU time per signed webhook, 200 single events a second, beside River", sizes: []int{1_000}, workload: &singleEvents},
+	{name: "subs", description: "the same with 40 events of 5 kB a second, for slow HTTPS hosts", sizes: []int{150}, workload: &subscriberEvents},
+	{name: "idle", description: "share of a core that a node and its etcd use after bursts, beside River and PostgreSQL", sizes: []int{1}, workload: &idleNode},
+	{name: "rest", description: "the same without any event", sizes: []int{1}, workload: &restingNode},
 	{name: "memory", description: "memory for each idle websocket, all on one node", sizes: []int{15_000}, fleet: measureMemory},
 	{name: "secure", description: "the same over TLS", sizes: []int{15_000}, fleet: measureTLSMemory},
 	{name: "streams", description: "memory for each idle stream of server-sent events, all on one node", sizes: []int{5_000}, fleet: measureStreamMemory},

@@ -4,12 +4,14 @@ package main
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,6 +39,13 @@ func appendMessage(b []byte, number int, at time.Time) []byte {
 	return append(b, `"}`...)
 }
 
+// enlargeMessage adds 1 to 20 kB to a message, 5 kB on average.
+func enlargeMessage(message []byte, number int) []byte {
+	const line = `,{"sku":"sku-000001","name":"an ordinary product with its name","quantity":1,"price":12.5,"tax":true}`
+	kilobytes := []int{1, 1, 2, 2, 3, 5, 8, 20}[number%8]
+	return fmt.Appendf(message[:len(message)-1], `,"lines":[%s]}`, strings.Repeat(line, kilobytes*1000/len(line))[1:])
+}
+
 // appendFrame appends a message to b as a websocket frame.
 func appendFrame(b []byte, number int) []byte {
 	const finalText, length16 = 0x81, 126 // RFC 6455, section 5.2
@@ -48,7 +57,7 @@ func appendFrame(b []byte, number int) []byte {
 type remote struct {
 	server         *httptest.Server
 	address        string
-	changing       bool // each poll gets a new body
+	workload       *workload
 	polls, arrived atomic.Int64
 
 	mu    sync.Mutex
@@ -66,8 +75,8 @@ func (s source) urlPrefix(address string) string {
 	return "http://" + address + "/in/"
 }
 
-func startRemote(changing bool) *remote {
-	r := &remote{changing: changing}
+func startRemote(w *workload) *remote {
+	r := &remote{workload: w}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /ws/", r.serveFeed)
 	mux.HandleFunc("GET /poll/", r.servePoll)
@@ -103,7 +112,7 @@ func (r *remote) listFeeds() []net.Conn {
 // servePoll responds with one message. It sends no ETag, so the client has to compare bodies.
 func (r *remote) servePoll(w http.ResponseWriter, _ *http.Request) {
 	number, at := int(r.polls.Add(1)), time.Now()
-	if !r.changing {
+	if !r.workload.changing {
 		number, at = 0, time.UnixMicro(1e15)
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -113,6 +122,9 @@ func (r *remote) servePoll(w http.ResponseWriter, _ *http.Request) {
 func (r *remote) serveWebhook(w http.ResponseWriter, q *http.Request) {
 	body, _ := io.ReadAll(q.Body) // a failure shows in the count
 	_, _ = r.Write(body)
+	if r.workload.lifelike {
+		delayResponse(q)
+	}
 	w.WriteHeader(http.StatusNoContent)
 }
 

@@ -181,7 +181,7 @@ func (s *subscriberStage) makeEvent(i int) object {
 // publishEvents publishes to a topic through the API of the node whose turn it is.
 func (s *subscriberStage) publishEvents(ctx context.Context, turn int, topic string, batch ...object) error {
 	node := s.Nodes()[turn%len(s.Nodes())]
-	return postBatch(ctx, "http://"+node.Address+"/v1/events/"+topic, "application/cloudevents-batch+json", batch)
+	return postJSON(ctx, "http://"+node.Address+"/v1/events/"+topic, "application/cloudevents-batch+json", batch)
 }
 
 // runTraffic publishes rate events a second for random subscribers, without waiting for earlier ones. It returns the

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"sync"
 	"time"
@@ -21,6 +22,9 @@ type turnLoad func(context.Context, *contestant) (units float64, err error)
 func passTurnMessages(ctx context.Context, c *contestant) (float64, error) {
 	count := c.countTurnMessages(c.n)
 	err := c.passMessages(ctx, count)
+	if err == nil && c.lifelike {
+		err = sleep(ctx, 500*time.Millisecond) // for the last response
+	}
 	if err == nil && c.source == fromEvents {
 		err = sleep(ctx, 300*time.Millisecond) // outcomes are stored after the delivery
 	}
@@ -37,9 +41,9 @@ func countPolls(ctx context.Context, c *contestant) (float64, error) {
 	return float64(polls), err
 }
 
-func stayIdle(ctx context.Context, _ *contestant) (float64, error) {
+func stayIdle(ctx context.Context, c *contestant) (float64, error) {
 	began := time.Now()
-	err := sleep(ctx, 3*time.Second)
+	err := sleep(ctx, c.idleFor)
 	return time.Since(began).Seconds(), err
 }
 
@@ -134,21 +138,26 @@ func (c *contestant) sendAtRate(ctx context.Context, count int) error {
 	})
 }
 
-// publishEvents publishes events in batches, two batches at a time.
+// publishEvents publishes events in batches, two batches at a time, or else singly at c.eventRate.
 func (c *contestant) publishEvents(ctx context.Context, count int) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	slots := make(chan struct{}, 2)
+	size, rate, slots := eventBatch, 1000, make(chan struct{}, 2)
+	if c.eventRate > 0 {
+		size, rate, slots = 1, c.eventRate, make(chan struct{}, 16)
+	}
 	var publishing sync.WaitGroup
-	err := callAtRate(count/eventBatch, 1000, func(batch int) error {
+	err := callAtRate(count/size, rate, func(batch int) error {
 		slots <- struct{}{}
 		publishing.Go(func() {
 			defer func() { <-slots }()
-			events := make([]json.RawMessage, eventBatch)
+			events := make([]json.RawMessage, size)
 			for i := range events {
-				events[i] = appendMessage(nil, batch*eventBatch+i, time.Now())
+				if events[i] = appendMessage(nil, batch*size+i, time.Now()); c.lifelike {
+					events[i] = enlargeMessage(events[i], batch)
+				}
 			}
-			if err := c.publish(ctx, batch%c.n, events); err != nil {
+			if err := c.publish(ctx, rand.N(c.n), events); err != nil {
 				fail(err)
 			}
 		})
@@ -161,9 +170,9 @@ func (c *contestant) publishEvents(ctx context.Context, count int) error {
 // publishClient closes idle connections before a server does, which would fail a POST.
 var publishClient = &http.Client{Transport: &http.Transport{IdleConnTimeout: 2 * time.Second}, Timeout: waitTimeout}
 
-// postBatch sends batch as JSON, and returns an error unless the server accepts it.
-func postBatch(ctx context.Context, url, contentType string, batch []object) error {
-	body, err := json.Marshal(batch)
+// postJSON sends value, and returns an error unless the server accepts it.
+func postJSON(ctx context.Context, url, contentType string, value any) error {
+	body, err := json.Marshal(value)
 	if err != nil {
 		return err
 	}
