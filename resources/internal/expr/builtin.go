@@ -41,6 +41,12 @@ func adaptBuiltin(f *builtin.Function) func(...any) (any, error) {
 		return withKnownZones(exact)
 	case "keys", "values", "toPairs":
 		return withSortedMembers(f.Name, exact)
+	case "flatten":
+		return flatten
+	case "fromPairs":
+		return fromPairs
+	case "uniq":
+		return uniq
 	case "toJSON":
 		return withObjects(exact)
 	case "max", "min":

@@ -1,13 +1,10 @@
 package expr
 
 import (
-	"encoding/json"
 	"fmt"
-	"math"
 	"reflect"
 	"regexp/syntax"
 	"slices"
-	"strings"
 
 	"github.com/expr-lang/expr/ast"
 	"github.com/expr-lang/expr/builtin"
@@ -16,22 +13,23 @@ import (
 	"github.com/expr-lang/expr/vm/runtime"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
-	"github.com/drm-cluster/drm/resources/internal/lazy"
 )
 
 // The limits of one evaluation, and costs in bytes. A step takes at most about 100 ns and 64 bytes of memory.
 const (
-	maxSteps      = 1_000_000
-	maxRegexpSize = 10_000 // total instructions of an expression's compiled regular expressions
+	baseSteps     = 1_000_000 // an evaluation may take these, and one more for each byte of its input
+	quickSteps    = 10_000    // within these, the input is not measured
+	maxRegexpSize = 10_000    // total instructions of an expression's compiled regular expressions
 
 	elementCost  = 64               // cost of one list or map element; also the bytes per step
 	timeZoneCost = 64 << 10         // cost of loading a time zone or comparing two
 	dateCost     = 16 * elementCost // cost of trying the forms of a date
 	writeFactor  = 4                // producing text costs four times as much as reading it
+	sortFactor   = 8                // sorting costs eight times as much as reading
 )
 
 // ErrTooManySteps is the error of an evaluation that exceeds the step limit.
-var ErrTooManySteps = fmt.Errorf("the expression takes more than %d steps", maxSteps)
+var ErrTooManySteps = fmt.Errorf("the expression takes more than %d steps, plus one for each byte of its input", baseSteps)
 
 // meteredFunc is a function that also returns the number of steps it took. The virtual machine sums the steps,
 // and passes those that remain as the first argument.
@@ -41,7 +39,8 @@ type meteredFunc = vm.SafeFunction
 //
 // The expression library counts only the memory of new values. It ignores loop iterations and reading, and does not
 // notice that a list which contains the same list twice, thirty levels deep, takes forever to compare or encode.
-// costRewriter therefore charges every potentially slow operation in advance, by the size of its input.
+// costRewriter therefore charges every potentially slow operation in advance, by the size of what it touches
+// (cost_values.go).
 type costRewriter struct {
 	regexpSize int  // instructions of the regular expressions seen so far
 	isLazy     bool // the environment is a LazyEnv
@@ -60,7 +59,7 @@ func (c *costRewriter) Visit(node *ast.Node) {
 		}
 	case *ast.PredicateNode:
 		round := countNodes(n.Node)
-		charge(&n.Node, func(any) int { return round * elementCost })
+		charge(&n.Node, func(budget, any) int { return round * elementCost })
 	case *ast.BinaryNode:
 		c.chargeOperator(node, n)
 	case *ast.UnaryNode:
@@ -68,9 +67,9 @@ func (c *costRewriter) Visit(node *ast.Node) {
 			coerceNumber(&n.Node)
 		}
 	case *ast.MemberNode:
-		chargeUnlessConstant(&n.Property, deepCost)
+		chargeUnlessConstant(&n.Property, budget.deepCost)
 	case *ast.PairNode:
-		chargeUnlessConstant(&n.Key, deepCost)
+		chargeUnlessConstant(&n.Key, budget.deepCost)
 	case *ast.SliceNode:
 		from, to := n.From, n.To
 		if from == nil {
@@ -82,7 +81,7 @@ func (c *costRewriter) Visit(node *ast.Node) {
 		replaceWithCall(node, meterFunc("slice", sliceValue), n.Node, from, to)
 	case *ast.CallNode: // a method call, such as time.Format
 		for i := range n.Arguments {
-			charge(&n.Arguments[i], func(v any) int { return writeFactor * deepCost(v) })
+			charge(&n.Arguments[i], budget.writeCost)
 		}
 	case *ast.BuiltinNode:
 		chargeBuiltin(node, n)
@@ -101,39 +100,39 @@ func (c *costRewriter) chargeOperator(node *ast.Node, n *ast.BinaryNode) {
 	switch n.Operator {
 	case "startsWith", "endsWith":
 		if !isConstant(n.Left) && !isConstant(n.Right) {
-			charge(&n.Left, deepCost)
-			charge(&n.Right, deepCost)
+			charge(&n.Left, budget.deepCost)
+			charge(&n.Right, budget.deepCost)
 		}
 	case "==", "!=", "<", "<=", ">", ">=":
 		switch {
 		case !isConstant(n.Left) && !isConstant(n.Right):
-			chargeComparison(&n.Left, deepCost)
-			chargeComparison(&n.Right, deepCost)
+			chargeComparison(&n.Left, budget.deepCost)
+			chargeComparison(&n.Right, budget.deepCost)
 		case isNumberLiteral(n.Left) || isNumberLiteral(n.Right):
 			coerceNumber(&n.Left)
 			coerceNumber(&n.Right)
 		case isListLiteral(n.Left):
-			chargeComparison(&n.Right, deepCost)
+			chargeComparison(&n.Right, budget.deepCost)
 		case isListLiteral(n.Right):
-			chargeComparison(&n.Left, deepCost)
+			chargeComparison(&n.Left, budget.deepCost)
 		}
 	case "-", "*", "/", "%", "**", "^":
 		coerceNumber(&n.Left)
 		coerceNumber(&n.Right)
 	case "in":
 		if !isConstant(n.Left) {
-			chargeComparison(&n.Left, deepCost)
+			chargeComparison(&n.Left, budget.deepCost)
 		}
 		if !isConstant(n.Right) {
-			chargeComparison(&n.Right, searchCost)
+			chargeComparison(&n.Right, budget.searchCost)
 		}
 	case "contains":
-		chargeUnlessConstant(&n.Left, textCost)
-		chargeUnlessConstant(&n.Right, textCost)
+		chargeUnlessConstant(&n.Left, func(_ budget, v any) int { return textCost(v) })
+		chargeUnlessConstant(&n.Right, func(_ budget, v any) int { return textCost(v) })
 	case "+":
 		if !isNumberLiteral(n.Left) && !isNumberLiteral(n.Right) {
-			charge(&n.Left, func(v any) int { return writeFactor * textCost(v) })
-			charge(&n.Right, func(v any) int { return writeFactor * textCost(v) })
+			charge(&n.Left, func(_ budget, v any) int { return writeFactor * textCost(v) })
+			charge(&n.Right, func(_ budget, v any) int { return writeFactor * textCost(v) })
 		}
 		coerceNumber(&n.Left)
 		coerceNumber(&n.Right)
@@ -149,7 +148,7 @@ func (c *costRewriter) chargeOperator(node *ast.Node, n *ast.BinaryNode) {
 		if c.regexpSize > maxRegexpSize {
 			c.reject(n, "the pattern is too large; use smaller repetition counts")
 		}
-		charge(&n.Left, func(v any) int { return writeFactor * each * textCost(v) })
+		charge(&n.Left, func(_ budget, v any) int { return multiply(writeFactor*each, textCost(v)) })
 	}
 }
 
@@ -160,13 +159,13 @@ func chargeBuiltin(node *ast.Node, n *ast.BuiltinNode) {
 	case !f.Predicate:
 		replaceWithCall(node, meterFunc(n.Name, adaptBuiltin(f)), n.Arguments...)
 	case len(n.Arguments) == 1: // sum and count loop even without a predicate
-		charge(&n.Arguments[0], shallowCost)
+		charge(&n.Arguments[0], func(_ budget, v any) int { return shallowCost(v) })
 		if n.Name == "sum" {
-			chargeComparison(&n.Arguments[0], deepCost)
+			chargeComparison(&n.Arguments[0], budget.deepCost)
 		}
 	case n.Name == "sortBy" || n.Name == "groupBy":
 		if body, ok := n.Arguments[1].(*ast.PredicateNode); ok {
-			chargeComparison(&body.Node, func(v any) int { return 16 * deepCost(v) })
+			chargeComparison(&body.Node, func(b budget, v any) int { return sortFactor * b.deepCost(v) })
 		}
 	case n.Name == "sum":
 		if body, ok := n.Arguments[1].(*ast.PredicateNode); ok {
@@ -196,8 +195,10 @@ func patchMeteredCalls(p *vm.Program) {
 }
 
 // charge wraps node so that evaluating it is charged cost(value) bytes.
-func charge(node *ast.Node, cost func(any) int) {
-	replaceWithCall(node, func(_ uint, args ...any) (any, uint, error) { return args[0], stepsFor(cost(args[0])), nil }, *node)
+func charge(node *ast.Node, cost costFunc) {
+	replaceWithCall(node, func(left uint, args ...any) (any, uint, error) {
+		return args[0], stepsFor(cost(budgetOf(left), args[0])), nil
+	}, *node)
 }
 
 // coerceNumber wraps node so that a json.Number value is converted for arithmetic.
@@ -209,13 +210,13 @@ func coerceNumber(node *ast.Node) {
 
 // chargeComparison wraps node so that it is charged cost(value) bytes and all numbers in its value are converted for
 // comparison.
-func chargeComparison(node *ast.Node, cost func(any) int) {
-	replaceWithCall(node, func(_ uint, args ...any) (any, uint, error) {
-		bytes := cost(args[0])
+func chargeComparison(node *ast.Node, cost costFunc) {
+	replaceWithCall(node, func(left uint, args ...any) (any, uint, error) {
+		bytes := cost(budgetOf(left), args[0])
 		switch took := stepsFor(bytes); {
 		case bytes == 0: // the contents are not inspected
 			return args[0], took, nil
-		case took > maxSteps:
+		case took > left:
 			return nil, took, ErrTooManySteps
 		default:
 			return scan.ToFloats(args[0]), took, nil
@@ -224,7 +225,7 @@ func chargeComparison(node *ast.Node, cost func(any) int) {
 }
 
 // chargeUnlessConstant calls charge unless node is a literal.
-func chargeUnlessConstant(node *ast.Node, cost func(any) int) {
+func chargeUnlessConstant(node *ast.Node, cost costFunc) {
 	if !isConstant(*node) {
 		charge(node, cost)
 	}
@@ -261,7 +262,7 @@ func isNumberLiteral(n ast.Node) bool {
 	return false
 }
 
-// countNodes returns the number of nodes in the tree at n.
+// countNodes returns the number of nodes in the tree at n, without the callees that replaceWithCall has inserted.
 func countNodes(n ast.Node) int {
 	var s nodeCounter
 	ast.Walk(&n, &s)
@@ -271,7 +272,11 @@ func countNodes(n ast.Node) int {
 type nodeCounter int
 
 // Visit implements ast.Visitor.
-func (c *nodeCounter) Visit(*ast.Node) { *c++ }
+func (c *nodeCounter) Visit(node *ast.Node) {
+	if _, isCallee := (*node).(*ast.ConstantNode); !isCallee {
+		*c++
+	}
+}
 
 // regexpInstructions returns the size of the compiled pattern. Matching can take that many steps per byte of input.
 func regexpInstructions(pattern string) int {
@@ -286,132 +291,11 @@ func regexpInstructions(pattern string) int {
 	return len(program.Inst)
 }
 
-// textCost returns the length of a string or json.Number, and 0 for other values.
-func textCost(v any) int {
-	switch v := v.(type) {
-	case string:
-		return len(v)
-	case json.Number: // can have any number of digits
-		return len(v)
-	}
-	return 0
-}
-
-// shallowCost returns the cost of a string, or of a list without the contents of its elements.
-func shallowCost(v any) int {
-	if r := reflect.ValueOf(v); r.Kind() == reflect.Slice || r.Kind() == reflect.Array {
-		return r.Len() * elementCost
-	}
-	return textCost(v)
-}
-
-// searchCost returns the cost of searching v with the in operator. A map lookup is free, whatever the map's size.
-func searchCost(v any) int {
-	if reflect.ValueOf(v).Kind() == reflect.Map {
-		return 0
-	}
-	return deepCost(v)
-}
-
-// deepCost returns the cost of v and everything it contains, counting a shared value once per reference. It stops
-// counting above the limit of an evaluation.
-func deepCost(v any) int {
-	s := costAccumulator{limit: maxSteps * elementCost, opens: true}
-	s.add(v, 0)
-	return s.sum
-}
-
-// storedCost is like deepCost, but stops counting above limit, and counts only the text of a lazy.Value.
-func storedCost(limit int, v any) int {
-	s := costAccumulator{limit: limit}
-	s.add(v, 0)
-	return s.sum
-}
-
-// costAccumulator sums the cost of values until the sum exceeds limit.
-type costAccumulator struct {
-	sum, limit int
-	opens      bool // a lazy.Value costs as much as its parsed data
-}
-
-// add adds the cost of v, which is nested depth levels deep, and of its contents.
-func (a *costAccumulator) add(v any, depth int) {
-	if a.sum > a.limit {
-		return
-	}
-	if a.opens {
-		v = lazy.Open(v)
-	}
-	a.sum += elementCost + 8*depth // toJSON indents, and flatten copies once per level
-	switch v := v.(type) {
-	case nil, bool, int, float64:
-	case string, json.Number:
-		a.sum += textCost(v)
-	case lazy.Value:
-		a.sum += len(v.Text())
-	case []any:
-		for _, x := range v {
-			a.add(x, depth+1)
-		}
-	case map[string]any:
-		for name, x := range v {
-			a.sum += len(name)
-			a.add(x, depth+1)
-		}
-	default:
-		a.addReflected(reflect.ValueOf(v), depth)
-	}
-}
-
-// addReflected adds the cost of a value of a non-JSON type, such as built-in functions return.
-func (a *costAccumulator) addReflected(v reflect.Value, depth int) {
-	switch v.Kind() {
-	case reflect.Pointer:
-		a.sum += timeZoneCost
-	case reflect.Slice, reflect.Array:
-		for i := range v.Len() {
-			a.add(v.Index(i).Interface(), depth+1)
-		}
-	case reflect.Map:
-		for entries := v.MapRange(); entries.Next(); {
-			a.add(entries.Key().Interface(), depth+1)
-			a.add(entries.Value().Interface(), depth+1)
-		}
-	}
-}
-
-// isResultTooLarge reports whether result is so much larger than the struct input that encoding it would take too long.
-func isResultTooLarge(result, input any) bool {
-	const maxCost = maxSteps * elementCost / writeFactor
-	if storedCost(maxCost, result) <= maxCost {
-		return false
-	}
-	exceeds := func(opens bool) bool {
-		allowed := maxCost + inputCost(input, opens)
-		return storedCost(allowed, result) > allowed
-	}
-	// The first comparison usually suffices, and parses nothing.
-	return exceeds(false) && exceeds(true)
-}
-
-// inputCost returns the cost of the exported fields of env, or 0 if it is not a struct. See costAccumulator for opens.
-func inputCost(env any, opens bool) int {
-	a := costAccumulator{limit: math.MaxInt, opens: opens}
-	if v := reflect.ValueOf(env); v.Kind() == reflect.Struct {
-		for _, field := range reflect.VisibleFields(v.Type()) {
-			if field.IsExported() {
-				a.add(v.FieldByIndex(field.Index).Interface(), 0)
-			}
-		}
-	}
-	return a.sum
-}
-
 // meterFunc wraps the named built-in function so that it is charged for its input and output. Errors and panics are
 // replaced by an error without values, because errors appear in logs and in the resource's status.
 func meterFunc(name string, f func(...any) (any, error)) meteredFunc {
-	return func(_ uint, args ...any) (result any, took uint, err error) {
-		if took = stepsFor(callCost(name, args)); took > maxSteps {
+	return func(left uint, args ...any) (result any, took uint, err error) {
+		if took = stepsFor(budgetOf(left).callCost(name, args)); took > left {
 			return nil, 0, ErrTooManySteps
 		}
 		defer func() {
@@ -422,56 +306,6 @@ func meterFunc(name string, f func(...any) (any, error)) meteredFunc {
 		result, err = f(args...)
 		return result, took, err
 	}
-}
-
-// callCost returns the cost in bytes of calling the named built-in function with args.
-func callCost(name string, args []any) int {
-	sum := 0
-	switch name {
-	case "type", "first", "last":
-		return 0
-	case "len":
-		return textCost(args[0])
-	case "get", "take", "slice": // these do not read their whole first argument
-		for _, where := range args[1:] {
-			sum += deepCost(where)
-		}
-		return sum
-	case "reverse":
-		return shallowCost(args[0])
-	}
-	for _, arg := range args {
-		sum += writeFactor * deepCost(arg)
-	}
-	arg := func(i int) string {
-		s, _ := args[min(i, len(args)-1)].(string)
-		return s
-	}
-	switch name {
-	case "repeat":
-		sum += writeFactor * len(arg(0)) * min(max(runtime.ToInt(args[1]), 0), maxSteps)
-	case "replace":
-		sum += writeFactor * strings.Count(arg(0), arg(1)) * len(arg(2))
-	case "join":
-		sum += writeFactor * shallowCost(args[0]) / elementCost * len(arg(1))
-	case "split", "splitAfter":
-		sum += strings.Count(arg(0), arg(1)) * elementCost
-	case "uniq":
-		sum *= 1 + shallowCost(args[0])/elementCost
-	case "sort", "fromJSON":
-		sum *= 8
-	case "toJSON": // an escaped character can take six bytes
-		sum *= 4
-	case "timezone":
-		sum += timeZoneCost
-	case "date":
-		sum += dateCost + len(args)/3*timeZoneCost // a third argument names a time zone
-	case "max", "min":
-		if stepsFor(sum) <= maxSteps {
-			sum += rankCost(args)
-		}
-	}
-	return sum
 }
 
 // addValues implements args[0] + args[1], whose operands have been charged. The library's operator would add a step for

@@ -5,6 +5,7 @@
 package expr
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
 
@@ -115,16 +116,28 @@ func (p *Program) Run(env any) (any, error) {
 	if p.observed != nil {
 		return p.observed(env)
 	}
-	machine := vm.VM{MemoryBudget: maxSteps}
-	value, err := machine.Run(p.code, env)
+	value, err := p.runWithin(quickSteps, env)
+	if errors.Is(err, ErrTooManySteps) { // measuring the input would slow down the usual, short evaluation
+		value, err = p.runWithin(min(baseSteps+InputSize(env), maxCost/elementCost), env)
+	}
 	if err != nil {
-		return nil, redactEvalError(err, p.source)
+		return nil, err
 	}
 	if p.result == reflect.Interface && value != nil && isResultTooLarge(value, env) {
 		return nil, ErrTooManySteps
 	}
 	if p.result == reflect.Interface && mayMakeMaps(p.source) {
 		return convertMaps(value)
+	}
+	return value, nil
+}
+
+// runWithin evaluates the program on env, in at most the given number of steps.
+func (p *Program) runWithin(steps int, env any) (any, error) {
+	machine := vm.VM{MemoryBudget: uint(steps)}
+	value, err := machine.Run(p.code, env)
+	if err != nil {
+		return nil, redactEvalError(err, p.source)
 	}
 	return value, nil
 }

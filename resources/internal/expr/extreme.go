@@ -42,18 +42,6 @@ func withTimesAndText(name string, f func(...any) (any, error)) func(...any) (an
 	}
 }
 
-// appendElements appends v to all or, if v is a list, its elements at any depth.
-func appendElements(all []any, v any) []any {
-	list := reflect.ValueOf(v)
-	if list.Kind() != reflect.Slice {
-		return append(all, v)
-	}
-	for i := range list.Len() {
-		all = appendElements(all, list.Index(i).Interface())
-	}
-	return all
-}
-
 // numberPattern bounds the size of a rank.
 var numberPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^-?\d{1,64}(\.\d{1,64})?([eE][+-]?\d\d?)?$`) })
 

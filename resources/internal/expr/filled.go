@@ -15,6 +15,3 @@ var (
 	ErrHeadTooLarge = fmt.Errorf("the placeholders make the URL or the headers larger than %d MiB", MaxHeadBytes>>20)
 	ErrTextTooLarge = fmt.Errorf("the placeholders make the text more than %d MiB larger than their input", MaxTextBytes>>20)
 )
-
-// InputSize returns about the number of bytes that the values of the environment env take.
-func InputSize(env any) int { return inputCost(env, false) }

@@ -14,11 +14,11 @@ import (
 // on parsed data, and parses only what it looks into: filter(data, .n > 1) keeps no row parsed.
 type LazyEnv interface{ AllowLazyValues() }
 
-// stepsPerDocument is the cost of parsing a whole document, so that an evaluation can't do that more than 50 times.
-const stepsPerDocument = maxSteps / 50
-
-// shallowFuncs lists the built-in functions that don't look into the elements or members of their arguments.
-var shallowFuncs = []string{"concat", "first", "get", "keys", "last", "len", "reverse", "take", "toPairs", "type", "values"}
+// shallowFuncs lists the built-in functions that don't look into the elements or members of their arguments, or open
+// them one at a time (lists.go).
+var shallowFuncs = []string{
+	"concat", "first", "flatten", "fromPairs", "get", "keys", "last", "len", "reverse", "take", "toPairs", "type", "uniq", "values",
+}
 
 // openOperands wraps the operands into which n looks, so that they are opened first.
 func openOperands(n ast.Node) {
@@ -30,16 +30,16 @@ func openOperands(n ast.Node) {
 	case *ast.BinaryNode:
 		switch {
 		case n.Operator == "in":
-			openAll(&n.Left, deepCost)
+			openAll(&n.Left, budget.deepCost)
 			openLevel(&n.Right)
-			openAll(&n.Right, searchCost)
+			openAll(&n.Right, budget.searchCost)
 		case (n.Operator == "==" || n.Operator == "!=") && !isScalarLiteral(n.Left) && !isScalarLiteral(n.Right):
-			openAll(&n.Left, deepCost)
-			openAll(&n.Right, deepCost)
+			openAll(&n.Left, budget.deepCost)
+			openAll(&n.Right, budget.deepCost)
 		}
 	case *ast.CallNode:
 		for i := range n.Arguments {
-			openAll(&n.Arguments[i], deepCost)
+			openAll(&n.Arguments[i], budget.deepCost)
 		}
 	case *ast.BuiltinNode:
 		openArguments(n)
@@ -56,13 +56,10 @@ func openArguments(n *ast.BuiltinNode) {
 		return
 	}
 	for i := range n.Arguments {
-		switch {
-		case slices.Contains(shallowFuncs, n.Name):
+		if slices.Contains(shallowFuncs, n.Name) {
 			openLevel(&n.Arguments[i])
-		case n.Name == "flatten":
-			openUpToLimit(&n.Arguments[i], deepCost, openLists)
-		default:
-			openAll(&n.Arguments[i], func(v any) int { return writeFactor * deepCost(v) })
+		} else {
+			openAll(&n.Arguments[i], budget.writeCost)
 		}
 	}
 }
@@ -75,44 +72,37 @@ func openLevel(node *ast.Node) {
 		return
 	}
 	replaceWithCall(node, func(_ uint, args ...any) (any, uint, error) {
-		v, isLazy := args[0].(lazy.Value)
-		if !isLazy {
-			return args[0], 0, nil
-		}
-		steps := uint(v.EstimateWork() * stepsPerDocument)
-		return lazy.Open(v), steps, nil
+		steps := uint(parseCost(args[0]) / elementCost)
+		return lazy.Open(args[0]), steps, nil
 	}, *node)
 }
 
-// openAll wraps node in lazy.OpenAll. cost is as for openUpToLimit.
-func openAll(node *ast.Node, cost func(any) int) { openUpToLimit(node, cost, lazy.OpenAll) }
+// parseCost returns the cost of lazy.Open for v. One step parses 32 bytes of JSON, or 8 of another format, so that an
+// evaluation can parse a large document about 32 or 8 times.
+func parseCost(v any) int {
+	switch v, isLazy := v.(lazy.Value); {
+	case !isLazy:
+		return 0
+	case v.IsJSON():
+		return v.UnparsedSize() * (elementCost / 32)
+	default:
+		return v.UnparsedSize() * (elementCost / 8)
+	}
+}
 
-// openUpToLimit wraps node in open. cost returns what the operation on the result will be charged, or 0 if that doesn't
+// openAll wraps node in lazy.OpenAll. cost returns what the operation on the result will be charged, or 0 if that doesn't
 // look into the value. If the cost exceeds the limit, the evaluation fails before the memory is spent.
-func openUpToLimit(node *ast.Node, cost func(any) int, open func(any) any) {
+func openAll(node *ast.Node, cost costFunc) {
 	if isConstant(*node) {
 		return
 	}
-	replaceWithCall(node, func(_ uint, args ...any) (any, uint, error) {
-		switch bytes := cost(args[0]); {
+	replaceWithCall(node, func(left uint, args ...any) (any, uint, error) {
+		switch bytes := cost(budgetOf(left), args[0]); {
 		case bytes == 0:
 			return args[0], 0, nil
-		case stepsFor(bytes) > maxSteps:
+		case stepsFor(bytes) > left:
 			return nil, 0, ErrTooManySteps
 		}
-		return open(args[0]), 0, nil
+		return lazy.OpenAll(args[0]), 0, nil
 	}, *node)
-}
-
-// openLists opens a list and the lists in it, but no object, which would lose the order of its members.
-func openLists(v any) any {
-	list, isList := lazy.Open(v).([]any)
-	if !isList {
-		return v
-	}
-	opened := make([]any, len(list))
-	for i := range list {
-		opened[i] = openLists(list[i])
-	}
-	return opened
 }

@@ -11,8 +11,7 @@ import (
 
 // passThroughFuncs lists the built-in functions that only rearrange or format their arguments. All others compute.
 var passThroughFuncs = []string{
-	"concat", "first", "flatten", "fromPairs", "get", "join", "keys", "last", "len", "reverse", "slice", "string", "take",
-	"toJSON", "toPairs", "uniq", "values",
+	"concat", "first", "get", "join", "keys", "last", "len", "reverse", "slice", "string", "take", "toJSON", "toPairs", "values",
 }
 
 // withExactNumbers adapts the named built-in function to json.Number arguments. A function that passes numbers through

@@ -80,18 +80,22 @@ func (v Value) IsJSON() bool { return v.format.isJSON }
 // MarshalJSON implements json.Marshaler. Members keep their order.
 func (v Value) MarshalJSON() ([]byte, error) { return v.format.Encode(v), nil }
 
-// EstimateWork returns the fraction of the document that Open would have to read for v.
-func (v Value) EstimateWork() float64 {
-	if c, _ := v.findCache(); c.parsed[v] != nil {
+// IsList reports whether v is a list, and not an object. Only JSON has such Values.
+func (v Value) IsList() bool { return v.IsJSON() && v.Text()[0] == '[' }
+
+// UnparsedSize returns the number of bytes that Open would have to read for v.
+func (v Value) UnparsedSize() int {
+	if c, _ := v.findCache(); c.parsed[v] != nil || c.earlier[v] != nil {
 		return 0
 	}
-	return float64(v.to-v.from) / float64(len(v.format.Document.text))
+	return len(v.Text())
 }
 
-// cache holds parsed Values. It is emptied when it is full.
+// cache holds parsed Values. When it is full, it drops those that were not used since it was last full, so that a table
+// in which each record is looked up stays parsed.
 type cache struct {
-	parsed  map[Value]any
-	entries int
+	parsed, earlier map[Value]any
+	entries         int // in parsed
 }
 
 // findCache returns the cache for v and its capacity. There are two, so that records don't displace their list.
@@ -114,13 +118,17 @@ func Open(data any) any {
 	if parsed := c.parsed[v]; parsed != nil {
 		return parsed
 	}
+	parsed := c.earlier[v]
+	if parsed == nil {
+		if c.entries > capacity {
+			clear(c.earlier)
+			c.parsed, c.earlier, c.entries = c.earlier, c.parsed, 0
+		}
+		parsed = v.format.Parse(v)
+	}
 	if c.parsed == nil {
 		c.parsed = map[Value]any{}
-	} else if c.entries > capacity {
-		clear(c.parsed)
-		c.entries = 0
 	}
-	parsed := v.format.Parse(v)
 	members, _ := parsed.(map[string]any)
 	list, _ := parsed.([]any)
 	c.parsed[v], c.entries = parsed, c.entries+1+len(members)+len(list)
@@ -143,6 +151,8 @@ func OpenAll(data any) any {
 		return openMembers(data)
 	case map[any][]any: // the result of groupBy in an expression
 		return openMembers(data)
+	case map[any]any: // and that of fromPairs
+		return openMembers(data)
 	}
 	return data
 }
@@ -158,7 +168,7 @@ func openMembers[K comparable, V any](members map[K]V) map[K]V {
 // hasValues reports whether data may be or contain a Value.
 func hasValues(data any) bool {
 	switch data := data.(type) {
-	case Value, map[any][]any:
+	case Value, map[any][]any, map[any]any:
 		return true
 	case []any:
 		return slices.ContainsFunc(data, hasValues)
