@@ -16,11 +16,13 @@
 //     was released meanwhile could still publish through the buffer.
 //   - The egress guard checks every address when it is dialed. Servers advertised by the cluster are not used, so the
 //     spec must list them all.
+//   - A server can't make the client hold more than one line and one message of a limited size (socket.go).
 //   - Errors contain no secrets.
 package natsconn
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -272,21 +274,19 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 	if err := l.target.Auth.apply(&o, &l.secrets); err != nil {
 		return nil, nil, err
 	}
-	handshake, err := l.target.TLS.NewHandshake(egress.Network{}, "", l.target.URL) // the client sets the server name for each server itself
+	handshake, err := l.target.TLS.NewHandshake(egress.Network{}, "", l.target.URL) // the dialer sets the name of each server
 	if err != nil {
 		return nil, nil, err
 	}
-	if l.target.requiresTLS() { // with a TLSConfig, the client refuses a server without TLS
-		o.TLSConfig, o.Secure = handshake.Config, true
-	}
-	d := &dialer{ctx: ctx, plain: l.Guard.Dialer(egress.Network{})}
+	o.Secure = l.target.requiresTLS() // the client then refuses a server without TLS
+	d := &dialer{ctx: ctx, plain: l.Guard.Dialer(egress.Network{}), tls: handshake.Config, requiresTLS: o.Secure}
 	// the dialer resolves names, so that the guard checks the resulting addresses
 	o.SkipHostLookup, o.CustomDialer = true, d
 	conn, err := o.Connect()
 	d.release()
 	switch err = handshake.Finish(err); {
 	case err == nil:
-		return conn, d.last, nil
+		return conn, d.last.tcp, nil
 	case errors.Is(err, nats.ErrNoServers) && d.err != nil:
 		err = d.err // the client's error omits why dialing failed
 	}
@@ -322,9 +322,15 @@ type dialer struct {
 	ctx      context.Context // the attempt's context; the client calls Dial without one
 	plain    *net.Dialer
 	err      error
-	last     net.Conn // the most recent socket
+	last     *socket
 	releases []func() bool
+
+	tls         *tls.Config // without a server name
+	requiresTLS bool
 }
+
+// SkipTLSHandshake tells the client that the sockets do TLS themselves.
+func (d *dialer) SkipTLSHandshake() bool { return true }
 
 // Dial implements nats.CustomDialer. Until release is called, the returned socket is closed when d.ctx ends.
 func (d *dialer) Dial(network, address string) (net.Conn, error) {
@@ -336,9 +342,13 @@ func (d *dialer) Dial(network, address string) (net.Conn, error) {
 		d.err = fence.PreferCauseIfEnded(ctx, err)
 		return nil, d.err
 	}
-	d.last = conn
 	d.releases = append(d.releases, context.AfterFunc(d.ctx, func() { _ = conn.Close() }))
-	return conn, nil
+	config := d.tls.Clone()
+	if config.ServerName == "" {
+		config.ServerName, _, _ = net.SplitHostPort(address)
+	}
+	d.last = &socket{Conn: conn, tcp: conn, tls: config, requiresTLS: d.requiresTLS}
+	return d.last, nil
 }
 
 // release detaches the sockets from the attempt's context.

@@ -28,7 +28,7 @@ func TestTLSSessions(t *testing.T) {
 		})
 		for i := range 3 {
 			c := newLocalConns().Open(mustTarget(t, srv.URL, fields))
-			state, err := mustConnect(t, c).TLSConnectionState()
+			state, err := inspectTLS(mustConnect(t, c))
 			if want := resumes && i > 0; err != nil || state.DidResume != want {
 				t.Errorf("connection %d: resumed is %t with the error %v, want %t", i, state.DidResume, err, want)
 			}

@@ -181,7 +181,7 @@ func TestTLS(t *testing.T) {
 	ours := `"ca_file": "` + authority.Cert("ca") + `", "cert_file": "` + authority.Cert("drm") + `", "key_file": "` + authority.Key("drm") + `"`
 	known := all.Open(mustTarget(t, srv.URL, `, "tls": {`+ours+`}`))
 	defer known.Close()
-	if _, err := mustConnect(t, known).TLSConnectionState(); err != nil {
+	if _, err := inspectTLS(mustConnect(t, known)); err != nil {
 		t.Fatal(err)
 	}
 	stranger := all.Open(mustTarget(t, srv.URL, ""))

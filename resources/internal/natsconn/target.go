@@ -64,7 +64,9 @@ func (t *Target) checkURL() error {
 }
 
 // requiresTLS reports whether the URL requires TLS. TLS is also used if the server requires it.
-func (t *Target) requiresTLS() bool { return strings.HasPrefix(t.URL, schemeSecure+":") }
+func (t *Target) requiresTLS() bool {
+	return strings.HasPrefix(strings.ToLower(strings.TrimSpace(t.URL)), schemeSecure+":")
+}
 
 // Values of auth.type.
 const (
