@@ -50,6 +50,7 @@ type xmlRules struct {
 type xmlReader struct {
 	xmlRules
 	decoder    *xml.Decoder
+	unchecked  []byte            // the decoder's text, unless it has been read before
 	namespaces map[string]string // by prefix
 	inherited  map[string]string // the namespaces around the text, if that is a part of a document
 	document   *lazy.Document    // nil if all elements are to stay parsed
@@ -72,7 +73,7 @@ func readXML(doc []byte, rules xmlRules) (any, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read XML: %w", err)
 	}
-	r := xmlReader{xmlRules: rules, decoder: newXMLDecoder(doc), namespaces: map[string]string{}}
+	r := xmlReader{xmlRules: rules, decoder: newXMLDecoder(doc), unchecked: doc, namespaces: map[string]string{}}
 	if len(doc) >= lazy.MinSize {
 		r.document = lazy.NewDocument(doc, rules.maxBody)
 	}
@@ -114,6 +115,9 @@ func (r *xmlReader) nextToken() (xml.Token, error) {
 	if token := r.unread; token != nil {
 		r.unread = nil
 		return token, nil
+	}
+	if r.unchecked != nil && hasTooManyAttributes(r.unchecked[r.decoder.InputOffset():]) {
+		return nil, r.syntaxError("an element has more than %d attributes", maxAttributes)
 	}
 	return r.decoder.RawToken()
 }
