@@ -18,8 +18,10 @@ func hashKey(id string) uint64 {
 }
 
 // identifyItems sets p.ids and p.isNameless. An item without an id of its own is identified by its hash.
-func (d *delivery) identifyItems(p *page) error {
-	p.ids = d.spec.IdentifyItems(d.feed, p.makeItemEnv(nil), p.Items)
+func (d *delivery) identifyItems(p *page) (err error) {
+	if p.ids, err = d.spec.IdentifyItems(d.feed, p.makeItemEnv(nil), p.Items, len(p.body)); err != nil {
+		return err
+	}
 	p.isNameless = make([]bool, len(p.ids))
 	for i, id := range p.ids {
 		p.isNameless[i] = id == ""

@@ -12,6 +12,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources/internal/paging"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 // desiredSpec is the spec that the list gives a resource, or the reason why its entry is invalid.
@@ -39,13 +40,23 @@ const (
 	entryOverhead = 128 // the bytes that an element of desiredSet.specs takes beside its id and spec
 )
 
-// addPage adds the entries of the next page.
-func (d *desiredSet) addPage(s *spec, entries []any) {
+// maxListSize returns the limit of desiredSet.size.
+func (s *spec) maxListSize() int64 {
+	return maxListGrowth * int64(max(s.MaxBody, polling.Defaults().MaxBody))
+}
+
+// addPage adds the entries of the next page, and reports whether there was room for all. The expression "spec" can make
+// gigabytes of one page.
+func (d *desiredSet) addPage(s *spec, entries []any) (isComplete bool) {
 	d.Pages++
 	for _, entry := range entries {
+		if d.size > s.maxListSize() {
+			return false
+		}
 		raw, _ := scan.EncodeJSON(entry) // after an error it is empty, and so an entry without an id
 		d.add(s, raw)
 	}
+	return true
 }
 
 // add parses one entry and adds it to the set. An entry without a usable id is reported by its position. Entries with

@@ -119,16 +119,15 @@ func (l *pass) addPage(s *spec, a *polling.Answer, sum [sha256.Size]byte) (more 
 	if err != nil {
 		return false, err
 	}
-	l.desired.addPage(s, p.env.Items)
-	switch maxSize := maxListGrowth * int64(max(s.MaxBody, polling.Defaults().MaxBody)); {
+	switch isComplete := l.desired.addPage(s, p.env.Items); {
+	case !isComplete:
+		l.unread = fmt.Errorf("the entries of %d pages take more than %d MiB; raise max_body to read the rest", p.env.Page, s.maxListSize()>>20)
 	case l.pager.StopReason != nil:
 		l.unread = fmt.Errorf("%w; check pagination", l.pager.StopReason)
 	case !more:
 		l.unread = s.Pagination.CheckLastPage(current, p.env.Page)
 	case p.env.Page == s.Pagination.MaxPages:
 		l.unread = fmt.Errorf("there are more than %d pages; raise pagination.max_pages", p.env.Page)
-	case l.desired.size > maxSize:
-		l.unread = fmt.Errorf("the entries of %d pages take more than %d MiB; raise max_body to read the rest", p.env.Page, maxSize>>20)
 	}
 	return more && l.unread == nil, nil
 }

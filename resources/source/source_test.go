@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/state"
@@ -318,6 +319,23 @@ func TestAListOfSomethingElse(t *testing.T) {
 	}
 	runtime.KeepAlive(w)
 	runtime.KeepAlive(body)
+}
+
+// The limit of all pages also holds within one, of which the expression "spec" can make gigabytes.
+func TestEntriesOfOnePageAreLimited(t *testing.T) {
+	s, err := New(Options{Kinds: []string{"websocket"}}).readSpec([]byte(
+		`{"url": "https://a.example/", "kind": "websocket", "items": "1..200", "id": "data", "spec": "{url: repeat('a', 900000)}"}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := s.parsePage(&polling.Answer{Body: []byte("{}")}, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := desiredSet{specs: map[cluster.Key]desiredSpec{}, size: 99 << 20}
+	if d.addPage(s, p.env.Items) || d.entries != 2 {
+		t.Errorf("got %d entries; want an incomplete page after the 2 that fill 100 MiB", d.entries)
+	}
 }
 
 // The defaults with which the reference is compared are the real ones. The page of http_poll has the states.

@@ -82,3 +82,25 @@ func TestMessageWithUnqueuedItemsIsNotSettled(t *testing.T) {
 		}
 	})
 }
+
+// Each expression keeps to its limit, but the items of a message are in memory together.
+func TestItemsAreLimitedTogether(t *testing.T) {
+	for _, field := range []string{"transform", "id"} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, `{"items": "data", "`+field+`": "repeat('a', data)"}`, cluster.Claim{})
+			list := func(n int) string { return "[50000" + strings.Repeat(",50000", n-1) + "]" }
+			if got := r.send(list(400)); got != "gap" || r.dropped[metrics.DropExpression] != 1 {
+				t.Errorf("%s makes 20 MB: got %.20q and the losses %v; want only a gap, and one loss", field, got, r.dropped)
+			}
+			r.expectError("items, transform and id make more than 16 MiB of a message of 2401 bytes")
+			data := []byte(list(400) + strings.Repeat(" ", 300<<10))
+			value := expr.ParseData(data)
+			if b := r.rules.Apply(r.Feed, nil, Item{Data: data}, value, testEnv{value}); b.Len != 400 {
+				t.Errorf("%s makes 20 MB of a large message: got %d items; want 400", field, b.Len)
+			}
+			if _, err := r.rules.IdentifyItems(r.Feed, testEnv{}, ToItems(value), 2401); (err != nil) != (field == "id") {
+				t.Errorf("%s makes 20 MB: got %v for the ids; want an error only if they are too large", field, err)
+			}
+		})
+	}
+}

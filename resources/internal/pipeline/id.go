@@ -37,16 +37,20 @@ func EvaluateID[E any](x expr.Expression[E, any], env E) (string, error) {
 }
 
 // IdentifyItems returns the results of "id" for the items of a message with the environment env. An item that has none
-// gets "".
-func (r *ItemRules[E]) IdentifyItems(f *Feed, env E, items []any) []string {
-	ids := make([]string, len(items))
+// gets "". It fails if the ids are too large together.
+func (r *ItemRules[E]) IdentifyItems(f *Feed, env E, items []any, messageSize int) ([]string, error) {
+	ids, size := make([]string, len(items)), 0
 	for n, item := range items {
 		ids[n] = r.identifyItem(f, env.WithData(item))
+		size += len(ids[n])
+		if err := checkItemsSize(size, messageSize); err != nil {
+			return nil, err
+		}
 	}
 	if len(items) > 0 {
 		r.checkIDsFound(f)
 	}
-	return ids
+	return ids, nil
 }
 
 // identifyItem returns the result of "id", or "". The status warns of a failure.

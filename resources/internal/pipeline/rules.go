@@ -70,18 +70,24 @@ func (r *ItemRules[E]) ApplyToWhole(f *Feed, to []Item, m Item, value any, env E
 }
 
 // ApplyToItems is Rules.Apply for a message whose items the caller has listed. If m has an ID, the ID of an item
-// defaults to that and its index.
+// defaults to that and its index. If the items are too large together, m fails as a whole.
 func (r *ItemRules[E]) ApplyToItems(f *Feed, to []Item, m Item, value any, env E, list []any) Batch {
 	b, original := Batch{items: to, since: m.Since}, &expr.Original{Raw: m.Data, Value: value}
 	var kept []any // the values of b.items
+	size := 0      // of their data and ids
 	for n, value := range list {
 		f.Pace()
 		i := Item{Type: m.Type, Subject: m.Subject, Since: m.Since}
 		if m.ID != "" {
 			i.ID = m.ID + "-" + strconv.Itoa(n)
 		}
-		if r.appendItem(f, &b, i, value, original, env.WithData(value)) {
-			kept = append(kept, value)
+		if !r.appendItem(f, &b, i, value, original, env.WithData(value)) {
+			continue
+		}
+		kept, size = append(kept, value), size+len(b.items[b.Len-1].Data)+len(b.items[b.Len-1].ID)
+		if err := checkItemsSize(size, len(m.Data)); err != nil {
+			clear(b.items) // the caller may keep to
+			return Batch{failed: []failedItem{{err: err}}, since: m.Since}
 		}
 	}
 	if len(kept) > 0 {
@@ -100,6 +106,16 @@ func (r *ItemRules[E]) ApplyToItems(f *Feed, to []Item, m Item, value any, env E
 		b.pack()
 	}
 	return b
+}
+
+// checkItemsSize returns an error if the items of a message must not take size bytes. They are in memory together, and
+// the limit of each expression would be multiplied by their number.
+func checkItemsSize(size, messageSize int) error {
+	if limit := expr.MaxOutput(messageSize); size > limit {
+		return fmt.Errorf("items, transform and id make more than %d MiB of a message of %d bytes, which is the limit for its size; "+
+			"select fewer items, or make each smaller", limit>>20, messageSize)
+	}
+	return nil
 }
 
 // appendItem applies filter, transform and id to i, and reports whether it has appended the result to b.items. id comes
