@@ -17,8 +17,7 @@ import (
 
 // The limits of one evaluation, and costs in bytes. A step takes at most about 100 ns and 64 bytes of memory.
 const (
-	baseSteps     = 1_000_000 // an evaluation may take these, and one more for each byte of its input
-	quickSteps    = 10_000    // within these, the input is not measured
+	baseSteps     = 1_000_000 // an evaluation may take these, or one for each byte of a larger input
 	maxRegexpSize = 10_000    // total instructions of an expression's compiled regular expressions
 
 	elementCost  = 64               // cost of one list or map element; also the bytes per step
@@ -29,7 +28,7 @@ const (
 )
 
 // ErrTooManySteps is the error of an evaluation that exceeds the step limit.
-var ErrTooManySteps = fmt.Errorf("the expression takes more than %d steps, plus one for each byte of its input", baseSteps)
+var ErrTooManySteps = fmt.Errorf("the expression takes more than %d steps, and more than one for each byte of its input", baseSteps)
 
 // meteredFunc is a function that also returns the number of steps it took. The virtual machine sums the steps,
 // and passes those that remain as the first argument.

@@ -116,9 +116,11 @@ func (p *Program) Run(env any) (any, error) {
 	if p.observed != nil {
 		return p.observed(env)
 	}
-	value, err := p.runWithin(quickSteps, env)
+	value, err := p.runWithin(baseSteps, env)
 	if errors.Is(err, ErrTooManySteps) { // measuring the input would slow down the usual, short evaluation
-		value, err = p.runWithin(min(baseSteps+InputSize(env), maxCost/elementCost), env)
+		if steps := min(InputSize(env), maxCost/elementCost); steps > baseSteps {
+			value, err = p.runWithin(steps, env)
+		}
 	}
 	if err != nil {
 		return nil, err

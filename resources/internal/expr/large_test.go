@@ -25,7 +25,7 @@ const orderFormat = `{"id":"o-%[1]d","at":"2026-11-24T09:15:00Z","n":%[1]d,"pric
 
 // Ordinary expressions work on a body of any size, whether it is parsed as a message is, or lazily as a response is.
 func TestOrdinaryExpressionsWorkOnLargeBodies(t *testing.T) {
-	t.Run("1 MB", func(t *testing.T) { tryOrdinaryExpressions(t, 6000) })
+	t.Run("1 MB", func(t *testing.T) { tryOrdinaryExpressions(t, 7000) })
 	t.Run("20 MB", func(t *testing.T) {
 		long.SkipUnlessLong(t)
 		tryOrdinaryExpressions(t, 120_000)

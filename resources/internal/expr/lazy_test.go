@@ -75,11 +75,11 @@ func TestLazyValuesKeepTheirMemberOrder(t *testing.T) {
 	}
 }
 
-// An expression can neither parse a whole document of tiny values at once, nor parse parts of it again and again.
+// An expression can neither parse a whole large document at once, nor parse parts of it again and again.
 func TestLazyValuesCountSteps(t *testing.T) {
 	part := "[0" + strings.Repeat(",0", 20_000) + "]"
-	for source, parts := range map[string]int{"toJSON(data)": 24, "map(1..10000, data[# % 12][0])": 12} {
-		if _, err := runOn(source, parseLazily(t, "["+part+strings.Repeat(","+part, parts-1)+"]")); !errors.Is(err, ErrTooManySteps) {
+	for _, source := range []string{"toJSON(data)", "map(1..10000, data[# % 12][0])"} {
+		if _, err := runOn(source, parseLazily(t, "["+part+strings.Repeat(","+part, 11)+"]")); !errors.Is(err, ErrTooManySteps) {
 			t.Errorf("%s: got %v; want %v", source, err, ErrTooManySteps)
 		}
 	}
