@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"net"
 	"strconv"
+
+	"github.com/nats-io/nats.go"
 )
 
 // The limits of what a server sends. The client has none: it collects a line until its end, and allocates whatever size a
@@ -22,6 +24,15 @@ var (
 	errMessageTooLarge = fmt.Errorf("the server announced a message of more than %d MiB; lower its max_payload", maxMessageBytes>>20)
 	errMalformedSize   = errors.New("the server announced a message without a valid size; check that url names a NATS server")
 )
+
+// FindExceededLimit returns the reason if client was closed because its server has exceeded a limit, and otherwise nil.
+// The calls that fail then say only that the connection is closed.
+func FindExceededLimit(client *nats.Conn) error {
+	if err := client.LastError(); errors.Is(err, errLineTooLong) || errors.Is(err, errMessageTooLarge) || errors.Is(err, errMalformedSize) {
+		return err
+	}
+	return nil
+}
 
 // socket is a connection to a server whose reads fail once that exceeds a limit. It does TLS in place of the client,
 // since it could not see the lines otherwise.

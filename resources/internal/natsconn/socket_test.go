@@ -89,7 +89,10 @@ func TestEndlessLineEndsTheConnection(t *testing.T) {
 		t.Fatalf("got %q, %v; want CONNECT", line, err)
 	}
 	_, _ = io.WriteString(secured, "PONG\r\n")
-	mustConnect(t, c)
+	client := mustConnect(t, c)
 	_, _ = io.WriteString(secured, "INFO "+strings.Repeat("a", maxLineBytes))
 	wait.Until(t, "the limit as the reason", func() bool { return errors.Is(c.share.Value.snapshot().err, errLineTooLong) })
+	if err := FindExceededLimit(client); !errors.Is(err, errLineTooLong) {
+		t.Errorf("got %v; want %v", err, errLineTooLong)
+	}
 }

@@ -196,6 +196,9 @@ func (t *natsTarget) publish(ctx context.Context, batch []Message, subjects []st
 		default:
 			results[i] = flushErr
 		}
+		if _, isRefused := errors.AsType[*refusalError](results[i]); results[i] != nil && !isRefused {
+			results[i] = cmp.Or(natsconn.FindExceededLimit(js.Conn()), results[i])
+		}
 		results[i] = cmp.Or(classifyNATSError(denials.FindViolation(subjects[i])), results[i])
 	}
 	return results
