@@ -47,7 +47,7 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "An expression always terminates.", broken: "loops cost nothing",
-		edits: []edit{{"resources/internal/expr/cost.go", "charge(&n.Node, func(any) int { return round * elementCost })", "_ = round"}},
+		edits: []edit{{"resources/internal/expr/cost.go", "charge(&n.Node, func(budget, any) int { return round * elementCost })", "_ = round"}},
 		in:    "resources/internal/expr", test: "TestExpressionsEnd", output: `test timed out`,
 	},
 	{
