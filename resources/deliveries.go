@@ -24,7 +24,7 @@ import (
 const (
 	// maxRequests limits concurrent requests to these routes, because each may wait for another node.
 	maxRequests = 8
-	// requestTimeout is how long a request may wait for the webhook's holder.
+	// requestTimeout limits a request, except the time in which a holder works on a replay or a drop.
 	requestTimeout = 10 * time.Second
 	// maxBodyBytes is the maximum size of a request body.
 	maxBodyBytes = 64 << 10
@@ -58,15 +58,15 @@ func deliveryRoutes(webhooks *webhook.Operator, client *control.Client) []server
 	o := &handlers{webhooks, client, make(chan struct{}, maxRequests)}
 	return []server.Route{
 		{
-			Path: "/v1/resources/{kind}/{id}/deliveries", Answer: o.withWebhook(o.listDeliveries),
+			Path: "/v1/resources/{kind}/{id}/deliveries", Answer: o.withWebhook(withTimeout(o.listDeliveries)),
 			Description: "a webhook's cursor, and its waiting, in-doubt and dead-lettered events; ?state= ?since= ?limit=",
 		},
 		{
-			Path: "/v1/resources/{kind}/{id}/deliveries/{event...}", Answer: o.withWebhook(o.findEvent),
+			Path: "/v1/resources/{kind}/{id}/deliveries/{event...}", Answer: o.withWebhook(withTimeout(o.findEvent)),
 			Description: "the delivery state of one event of a webhook, by id or topic/id",
 		},
 		{
-			Path: "/v1/resources/{kind}/{id}/test", Answer: o.withWebhook(o.sendTestEvent), Posts: true,
+			Path: "/v1/resources/{kind}/{id}/test", Answer: o.withWebhook(withTimeout(o.sendTestEvent)), Posts: true,
 			Description: "send a test event to a webhook, and return the receiver's response",
 		},
 		{
@@ -80,7 +80,7 @@ func deliveryRoutes(webhooks *webhook.Operator, client *control.Client) []server
 	}
 }
 
-// withWebhook wraps a handler that takes a webhook's ID. The wrapper applies the concurrency, time and size limits,
+// withWebhook wraps a handler that takes a webhook's ID. The wrapper applies the concurrency and size limits,
 // rejects other kinds, and maps errors to HTTP statuses.
 func (h *handlers) withWebhook(answer func(*http.Request, string) (any, error)) func(*http.Request) (any, error) {
 	return func(r *http.Request) (any, error) {
@@ -90,8 +90,6 @@ func (h *handlers) withWebhook(answer func(*http.Request, string) (any, error)) 
 		default:
 			return nil, server.NewHTTPError(http.StatusTooManyRequests, "too many concurrent requests about deliveries; try again in a second, or try another node")
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
-		defer cancel()
 		r.Body = http.MaxBytesReader(nil, r.Body, maxBodyBytes)
 		key, err := server.Key(r)
 		if err != nil {
@@ -100,8 +98,17 @@ func (h *handlers) withWebhook(answer func(*http.Request, string) (any, error)) 
 		if key.Kind != webhook.Kind {
 			return nil, server.NewHTTPError(http.StatusNotFound, fmt.Sprintf("%s is of kind %s; only resources of kind %s deliver events", key, key.Kind, webhook.Kind))
 		}
-		value, err := answer(r.WithContext(ctx), key.ID)
+		value, err := answer(r, key.ID)
 		return value, withHTTPStatus(err, key)
+	}
+}
+
+// withTimeout limits a handler to requestTimeout.
+func withTimeout(answer func(*http.Request, string) (any, error)) func(*http.Request, string) (any, error) {
+	return func(r *http.Request, id string) (any, error) {
+		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+		defer cancel()
+		return answer(r.WithContext(ctx), id)
 	}
 }
 
@@ -207,17 +214,16 @@ func (h *handlers) actionHandler(do webhook.Action) func(*http.Request, string) 
 		if err != nil {
 			return nil, err
 		}
-		plan, err := h.webhooks.Plan(r.Context(), id, do, choice)
+		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+		defer cancel()
+		plan, err := h.webhooks.Plan(ctx, id, do, choice)
 		if err != nil || dry {
 			return actionResponse{Plan: plan}, err
 		}
-		if err := h.checkRunning(r.Context(), id); err != nil {
+		if err := h.checkRunning(ctx, id); err != nil {
 			return nil, err
 		}
 		done, err := h.webhooks.Carry(r.Context(), plan)
-		if err != nil && done > 0 {
-			err = fmt.Errorf("done for %d of %d events; for the others: %w", done, len(plan.Events), err)
-		}
 		return actionResponse{plan, done}, err
 	}
 }

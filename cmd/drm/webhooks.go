@@ -284,7 +284,7 @@ func (a *actionCommand) defineActionFlags(cmd *cobra.Command) {
 	f.BoolVar(&a.waiting, "all-waiting", false, "select all events that are waiting for a retry")
 	f.BoolVar(&a.dryRun, "dry-run", false, "list the selected events without changing anything")
 	f.Int64Var(&a.asOf, "as-of", 0, "select only events that are unchanged since the dry run that printed this `revision`")
-	f.DurationVar(&a.timeout, "timeout", 10*time.Second, "how long to wait for the holder; the request is then withdrawn")
+	f.DurationVar(&a.timeout, "timeout", webhook.DefaultTimeout, "how long to wait for a holder that makes no progress; the request is then withdrawn")
 }
 
 // run parses the arguments and executes the action.
@@ -332,8 +332,7 @@ type actionResult struct {
 	Done int `json:"done"`
 }
 
-// execute plans the action and, unless this is a dry run, sends it to the webhook's holder and waits up to --timeout
-// for the result.
+// execute plans the action and, unless this is a dry run, sends it to the webhook's holder and waits for the result.
 func (a *actionCommand) execute(ctx context.Context, key cluster.Key, choice webhook.Choice) error {
 	h, err := a.readReport(ctx, key)
 	if err != nil {
@@ -362,11 +361,11 @@ func (a *actionCommand) execute(ctx context.Context, key cluster.Key, choice web
 	return errors.Join(a.printResult(actionResult{plan, n}, err == nil), a.printWarnings(key, plan), err)
 }
 
-// carryPlan submits p to the webhook's holder, waits up to --timeout, and returns the number of events affected.
+// carryPlan submits p to the webhook's holder with --timeout, and returns the number of events affected.
 func (a *actionCommand) carryPlan(ctx context.Context, p *webhook.Plan) (int, error) {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
-	defer cancel()
-	return a.webhooks().Carry(ctx, p)
+	webhooks := a.webhooks()
+	webhooks.Timeout = a.timeout
+	return webhooks.Carry(ctx, p)
 }
 
 // printWarnings prints why a replay doesn't send all the chosen events.

@@ -80,7 +80,9 @@ func (a *actionCommand) selectWebhooks(ctx context.Context, named []cluster.Key)
 	if err != nil {
 		return nil, err
 	}
+	isNamed := map[cluster.Key]bool{}
 	for _, key := range named {
+		isNamed[key] = true
 		if _, known := s.Resource(key); !known {
 			return nil, a.unknownResourceError(s, key)
 		}
@@ -91,7 +93,7 @@ func (a *actionCommand) selectWebhooks(ctx context.Context, named []cluster.Key)
 	}
 	a.filter = control.NewStateFilter(a.states...)
 	reports = slices.DeleteFunc(reports, func(r control.Resource) bool {
-		return !a.matchesFilters(s, resourceRow{Resource: r}) || len(named) > 0 && !slices.Contains(named, r.Key)
+		return !a.matchesFilters(s, resourceRow{Resource: r}) || len(named) > 0 && !isNamed[r.Key]
 	})
 	a.warn(a.filter.Warnings()...)
 	return reports, nil

@@ -12,9 +12,6 @@ import (
 	"github.com/drm-cluster/drm/internal/base/times"
 )
 
-// retryEventsTimeout is how long the holder may take to accept the retry of waiting events.
-const retryEventsTimeout = 10 * time.Second
-
 // Retry is the result of retrying one resource.
 type Retry struct {
 	Key     cluster.Key `json:"-"`
@@ -64,8 +61,6 @@ func (c *Client) retryEvents(ctx context.Context, key cluster.Key) (int, error) 
 	if claim, err := c.readPaths(ctx, cluster.ClaimPath(key)); err != nil || claim[0].Deleted {
 		return 0, err // only a holder can retry
 	}
-	ctx, cancel := context.WithTimeout(ctx, retryEventsTimeout)
-	defer cancel()
 	return retry(ctx, key.ID)
 }
 

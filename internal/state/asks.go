@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -222,6 +223,14 @@ var (
 // executed it. It returns the revision of the request, under which kinds store their results. If ctx ends first,
 // Request deletes the request and returns ErrUnanswered or ErrUnconfirmed, naming the holder if there is one.
 func Request(ctx context.Context, store *lease.Store, k cluster.Key, request any, guards ...cluster.Guard) (rev int64, err error) {
+	return RequestWithin(ctx, math.MaxInt64, store, k, request, guards...)
+}
+
+// RequestWithin is like Request, but also gives up after a period of timeout in which the holder has made no progress.
+// Progress is to take the request, and from then on to write the resource's state.
+func RequestWithin(
+	ctx context.Context, timeout time.Duration, store *lease.Store, k cluster.Key, request any, guards ...cluster.Guard,
+) (rev int64, err error) {
 	value, err := json.Marshal(request)
 	if err != nil {
 		return 0, fmt.Errorf("encode operator request: %w", err)
@@ -238,10 +247,31 @@ func Request(ctx context.Context, store *lease.Store, k cluster.Key, request any
 		return 0, fmt.Errorf("request to %s: %w; it may still be executed", k, err)
 	case !answer.Results[0].Done:
 		return 0, fmt.Errorf("request to %s: %w", k, ErrOutdated)
-	case awaitDeletion(ctx, store, path):
-		return answer.Rev, nil
 	}
-	return answer.Rev, withdrawAsk(cleanupCtx, store, k, cluster.Guard{Path: path, Rev: answer.Rev})
+	for seen := answer.Rev; !awaitDeletion(ctx, store, path, timeout); {
+		written := readProgress(ctx, store, k, answer.Rev)
+		if written <= seen {
+			return answer.Rev, withdrawAsk(cleanupCtx, store, k, cluster.Guard{Path: path, Rev: answer.Rev})
+		}
+		seen = written
+	}
+	return answer.Rev, nil
+}
+
+// readProgress returns the revision of the last write to the state of k, if the holder has taken a request after the
+// revision asked. Otherwise, or if the read fails, it returns 0.
+func readProgress(ctx context.Context, store *lease.Store, k cluster.Key, asked int64) (written int64) {
+	isTaken, takenPath := false, cluster.StatePath(k, takenName)
+	err := store.List(ctx, lease.Range{Below: cluster.StatePath(k, ""), KeysOnly: true}, func(b cluster.Batch) error {
+		for _, r := range b.Records {
+			written, isTaken = max(written, r.Rev), isTaken || r.Path == takenPath && r.Rev > asked
+		}
+		return nil
+	})
+	if err != nil || !isTaken {
+		return 0
+	}
+	return written
 }
 
 // withGracePeriod returns a context that is cancelled the duration by after ctx.
@@ -270,9 +300,10 @@ func withdrawAsk(ctx context.Context, store *lease.Store, k cluster.Key, ask clu
 	return fmt.Errorf("request to %s: %w; %s", k, outcome, describeHolder(claim))
 }
 
-// awaitDeletion waits until the key at path is absent. It returns false if ctx ends or the watch fails first.
-func awaitDeletion(ctx context.Context, store *lease.Store, path string) bool {
-	ctx, cancel := context.WithCancel(ctx)
+// awaitDeletion waits until the key at path is absent. It returns false if ctx ends, timeout passes or the watch
+// fails first.
+func awaitDeletion(ctx context.Context, store *lease.Store, path string, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	batches := make(chan cluster.Batch)
 	var following sync.WaitGroup
 	defer following.Wait()

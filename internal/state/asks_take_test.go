@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/lease"
 )
 
 // A request is either withdrawn or taken, and its sender hears which.
@@ -44,6 +46,47 @@ func TestRequestIsEitherWithdrawnOrTaken(t *testing.T) {
 		}
 		if _, err := Request(testContext(t), s, c.Key, "…", cluster.Guard{Path: cluster.ClaimPath(c.Key)}); !errors.Is(err, ErrOutdated) {
 			t.Errorf("%s: a request whose guard fails returned %v; want ErrOutdated", id, err)
+		}
+	}
+}
+
+// Writes extend the timeout of a request, but only once the holder has taken it.
+func TestOnlyATakenRequestMakesProgress(t *testing.T) {
+	t.Parallel()
+	endpoints := etcdtest.Start(t).Endpoints()
+	s := open(t, endpoints)
+	book := runBook(t, s, Options{})
+	for id, want := range map[string]error{"answered": nil, "stuck": ErrUnconfirmed, "ignored": ErrUnanswered} {
+		c := claim(t, s, id)
+		p := book.Page(c)
+		defer p.Close()
+		// The holder takes a step whenever the sender lists keys, so it is always slower than the timeout.
+		steps := 0
+		sender, err := lease.Open(lease.Config{Endpoints: endpoints, Observe: func(op string, _ time.Duration, _ error) {
+			var err error
+			switch {
+			case op == "commit" && steps == 0 && id != "ignored":
+				<-p.Asked()
+				_, err = p.Take(testContext(t), p.Pending()[0])
+				steps++
+			case op != "list" || id == "stuck" || steps > 6:
+			case steps == 6 && id == "answered":
+				err = p.Answer(testContext(t), p.Pending()[0])
+				steps++
+			default:
+				err = p.Write(testContext(t), Change{Name: "step", Value: []byte("1")})
+				steps++
+			}
+			if err != nil {
+				t.Error(err)
+			}
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer sender.Close()
+		if _, err := RequestWithin(testContext(t), 10*time.Millisecond, sender, c.Key, "…"); !errors.Is(err, want) || id == "ignored" && steps > 2 {
+			t.Errorf("%s: the sender got %v after %d steps; want %v", id, err, steps, want)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,7 +49,7 @@ func isListUnknown(err error) bool {
 // submitWithoutLists submits the requests of p, from the index first on, to a holder of 0.7. That holder doesn't check
 // whether an event has changed, so etcd does when the request for a named event is written. A selection by state is
 // refused unless it has every event in that state.
-func (o *Operator) submitWithoutLists(ctx context.Context, p *Plan, first int, sum *askResult) error {
+func (o *Operator) submitWithoutLists(ctx context.Context, p *Plan, first int, sum *askResult) (refusal error) {
 	if p.all != "" && first == 0 {
 		return o.submit(ctx, p.id, Ask{Do: p.Do, All: p.all}, sum)
 	}
@@ -61,12 +62,15 @@ func (o *Operator) submitWithoutLists(ctx context.Context, p *Plan, first int, s
 			if seen.stored.Path != "" {
 				guards = append(guards, seen.stored)
 			}
-			if err := o.submit(ctx, p.id, Ask{Do: p.Do, Event: seen.Event}, sum, guards...); errors.Is(err, state.ErrOutdated) {
-				return fmt.Errorf("%w: %s event %s: it has been replayed, retried or dropped meanwhile", ErrRefused, p.Do, eventName(seen.Event))
-			} else if err != nil {
+			err := o.submit(ctx, p.id, Ask{Do: p.Do, Event: seen.Event}, sum, guards...)
+			if errors.Is(err, state.ErrOutdated) {
+				err = fmt.Errorf("%w: %s event %s: it has been replayed, retried or dropped meanwhile", ErrRefused, p.Do, eventName(seen.Event))
+			}
+			if err != nil && !errors.Is(err, ErrRefused) {
 				return err
 			}
+			refusal = cmp.Or(refusal, err)
 		}
 	}
-	return nil
+	return refusal
 }

@@ -33,10 +33,20 @@ var (
 
 // Operator inspects the deliveries of webhooks, and requests that holders replay or drop events. It needs only the
 // store, so it works outside a node. It is safe for concurrent use.
-type Operator struct{ store *lease.Store }
+type Operator struct {
+	// Timeout is how long Carry waits for a holder that makes no progress. It may be changed before the first call.
+	Timeout time.Duration
+
+	store *lease.Store
+}
+
+// DefaultTimeout is the Timeout of a new Operator.
+const DefaultTimeout = 10 * time.Second
 
 // NewOperator returns an Operator that uses store.
-func NewOperator(store *lease.Store) *Operator { return &Operator{store} }
+func NewOperator(store *lease.Store) *Operator {
+	return &Operator{Timeout: DefaultTimeout, store: store}
+}
 
 // Look returns the state of a webhook's deliveries. The error is cluster.ErrNoResource if the webhook has neither a
 // spec nor a ledger.
@@ -274,17 +284,15 @@ func (o *Operator) findSettledFate(ctx context.Context, id string, l ledger, top
 	if topic, _, ok := strings.Cut(name, "/"); ok && len(topics) > 0 && events.CheckTopic(topic) == nil {
 		topics = []string{topic} // even if the webhook never had it
 	}
-	var logged []eventlog.Listed
+	logged := newNameSearch([]string{name}, eventlog.Listed.Ref)
 	err := eventlog.List(ctx, o.store, topics, func(e eventlog.Listed) error {
-		if nameMatches(name, e.Ref()) {
-			logged = append(logged, e)
-		}
+		logged.offer(e)
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	e, err := findByName(name, logged, eventlog.Listed.Ref)
+	e, err := logged.result(name)
 	switch {
 	case err != nil:
 		return nil, err

@@ -1,8 +1,10 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -42,19 +44,24 @@ func (o *Operator) Retry(ctx context.Context, id string) (n int, err error) {
 // plan, and only those that have not changed since. The number is 0 for the replay of a range of the log, where it is
 // unknown. Carry updates p.Withheld, p.Unchecked and p.Gone.
 //
-// Carry blocks until the holder has stored the result. If ctx ends first, the error is state.ErrUnanswered or
-// state.ErrUnconfirmed, and names the holder. ErrRefused is wrapped with the holder's reason. The events that were
-// affected before an error stay so.
+// Carry blocks until the holder has stored the result. If ctx ends first, or the holder makes no progress for
+// o.Timeout, the error is state.ErrUnanswered or state.ErrUnconfirmed, and names the holder. ErrRefused is wrapped with
+// the holder's reason for the first event that it refuses, which doesn't stop the others. The events that were affected
+// before an error stay so, and the error has their number.
 func (o *Operator) Carry(ctx context.Context, p *Plan) (done int, err error) {
 	var sum askResult
-	for i, a := range p.asks {
-		if err = o.submit(ctx, p.id, a, &sum); isListUnknown(err) {
+	var refusal error
+	for i := 0; i < len(p.asks) && err == nil; i++ {
+		if err = o.submit(ctx, p.id, p.asks[i], &sum); isListUnknown(err) {
 			err = o.submitWithoutLists(ctx, p, i, &sum)
 			break
 		}
-		if err != nil {
-			break
+		if errors.Is(err, ErrRefused) {
+			refusal, err = cmp.Or(refusal, err), nil
 		}
+	}
+	if err = cmp.Or(err, refusal); err != nil && sum.Events > 0 {
+		err = fmt.Errorf("done for %d of %d events; for the others: %w", sum.Events, len(p.Events), err)
 	}
 	p.Withheld, p.Unchecked = sum.Withheld, sum.Unchecked
 	p.Gone = max(p.Gone, sum.Gone) // only the holder can look into a stream
@@ -64,7 +71,7 @@ func (o *Operator) Carry(ctx context.Context, p *Plan) (done int, err error) {
 // submit sends a request to the holder of the webhook id if the guards hold, and adds the numbers of its result to sum.
 func (o *Operator) submit(ctx context.Context, id string, a Ask, sum *askResult, guards ...cluster.Guard) error {
 	k := cluster.Key{Kind: Kind, ID: id}
-	rev, err := state.Request(ctx, o.store, k, a, guards...)
+	rev, err := state.RequestWithin(ctx, o.Timeout, o.store, k, a, guards...)
 	if err != nil {
 		return err
 	}

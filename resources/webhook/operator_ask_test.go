@@ -154,6 +154,24 @@ func TestOnlyTheFirstOperatorDecides(t *testing.T) {
 	}
 }
 
+// An event that the holder refuses doesn't stop those in later requests, and the count includes them.
+func TestARefusalDoesNotStopALongList(t *testing.T) {
+	t.Parallel()
+	const n = maxSightings + 2
+	w := newFailingWebhook(newRig(t, etcdtest.Start(t).Endpoints()), Dead, n)
+	var all Choice
+	for i := range n {
+		all.Events = append(all.Events, eventID(i))
+	}
+	p := w.mustPlan(Drop, all)
+	w.expectDone(w.mustPlan(Drop, Choice{Events: all.Events[:1]}), 1)
+	done, err := w.Carry(w.ctx, p)
+	if want := fmt.Sprintf("done for %d of %d events", n-1, n); done != n-1 || !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), want) {
+		t.Fatalf("%d events were dropped (%v); want a refusal with %q", done, err, want)
+	}
+	w.awaitOnly(Dead, 0)
+}
+
 // laggingStore is a store whose watch delivers nothing until resume is closed, and then no deletions.
 type laggingStore struct {
 	*lease.Store

@@ -111,6 +111,7 @@ func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*P
 		err = p.selectByState(l, d, c)
 	case len(c.Events) > 0:
 		err = o.planNamed(ctx, p, l, d, c)
+		p.removeRepeats()
 	case (c.After == nil || !c.Before.IsZero()) && len(d.Topics) == 0:
 		return nil, fmt.Errorf("%w: its events are not stored in etcd and can't be searched by time; give a position", ErrWrong)
 	default:
@@ -255,8 +256,10 @@ func (c Choice) validate(do Action) error {
 // planNamed adds the named events to p. It searches the ledger's entries first and then, for a replay, the log.
 func (o *Operator) planNamed(ctx context.Context, p *Plan, l ledger, d Deliveries, c Choice) error {
 	var missing []string
+	recorded := newNameSearch(c.Events, func(e Delivery) string { return e.Event })
+	recorded.offer(d.Events...)
 	for _, name := range c.Events {
-		found, err := findByName(name, d.Events, func(e Delivery) string { return e.Event })
+		found, err := recorded.result(name)
 		switch {
 		case err != nil:
 			return err
@@ -267,7 +270,7 @@ func (o *Operator) planNamed(ctx context.Context, p *Plan, l ledger, d Deliverie
 		if s, e := l.findEntry(found.Event); c.isLater(e.created) {
 			return fmt.Errorf("%w: %s event %s: %s", ErrRefused, p.Do, found.Name(), describeChange(s))
 		}
-		p.addEvent(*found)
+		p.Events = append(p.Events, *found)
 	}
 	if len(missing) == 0 {
 		return nil
@@ -304,44 +307,39 @@ func (o *Operator) planNamed(ctx context.Context, p *Plan, l ledger, d Deliverie
 const maxSuggestionCandidates = 10_000
 
 // planSettled adds named events that have no ledger entry to p, looking them up in the log. Events stored outside etcd
-// must be named by ref, and are looked up by the holder. known lists names to suggest.
+// must be named by ref, and are looked up by the holder. candidates lists names to suggest.
 func (o *Operator) planSettled(ctx context.Context, p *Plan, d Deliveries, names, candidates []string) error {
 	if len(d.Topics) == 0 {
 		for _, name := range names {
 			if _, _, _, err := eventlog.ParseRef(name); err != nil {
 				return noEventError(name, candidates, "the webhook has no record of it, and its source is outside etcd; name a delivered event by its ref, as drm deliveries -o json shows it, and add --again")
 			}
-			p.addEvent(Delivery{Event: name})
+			p.Events = append(p.Events, Delivery{Event: name})
 		}
 		return nil
 	}
-	logged := map[string][]eventlog.Listed{}
+	logged := newNameSearch(names, eventlog.Listed.Ref)
 	err := eventlog.List(ctx, o.store, d.Topics, func(l eventlog.Listed) error {
-		for _, name := range names {
-			if nameMatches(name, l.Ref()) {
-				logged[name] = append(logged[name], l)
-			}
-		}
+		logged.offer(l)
 		if len(candidates) < maxSuggestionCandidates {
-			candidates = append(candidates, eventName(l.Ref()))
+			candidates = append(candidates, l.At.Name)
 		}
 		return nil
 	})
+	if err != nil {
+		return err
+	}
 	for _, name := range names {
-		if err != nil {
-			return err
-		}
-		var found *eventlog.Listed
-		if found, err = findByName(name, logged[name], eventlog.Listed.Ref); err == nil && found == nil {
-			err = noEventError(name, candidates, "it is neither in the log nor in the webhook's records")
-		}
+		found, err := logged.result(name)
 		switch {
 		case err != nil:
 			return err
+		case found == nil:
+			return noEventError(name, candidates, "it is neither in the log nor in the webhook's records")
 		case found.At.Compare(d.position) > 0:
 			return fmt.Errorf("replay event %s: %w yet: the webhook has not reached it, and has consumed the log only up to %s", name, ErrNoEvent, d.Cursor)
 		}
-		p.addEvent(Delivery{Event: found.Ref()})
+		p.Events = append(p.Events, Delivery{Event: found.Ref()})
 	}
 	return nil
 }
@@ -361,32 +359,14 @@ func noEventError(name string, candidates []string, reason string) error {
 	return fmt.Errorf("find event %s: %w: %s%s", name, ErrNoEvent, reason, hint)
 }
 
-// addEvent adds e to the plan, unless it is there.
-func (p *Plan) addEvent(e Delivery) {
-	if !slices.ContainsFunc(p.Events, func(other Delivery) bool { return other.Event == e.Event }) {
-		p.Events = append(p.Events, e)
-	}
-}
-
-// findByName returns the candidate whose ref matches name, or nil if there is none. It returns an error if
-// several match.
-func findByName[T any](name string, candidates []T, ref func(T) string) (found *T, err error) {
-	for i := range candidates {
-		switch r := ref(candidates[i]); {
-		case !nameMatches(name, r):
-		case found != nil:
-			return nil, fmt.Errorf("%w: %s is the name of %s and of %s; give topic/id or the ref", ErrWrong, name, eventName(ref(*found)), eventName(r))
-		default:
-			found = &candidates[i]
-		}
-	}
-	return found, nil
-}
-
-// nameMatches reports whether name is the id, the topic/id or the ref of the event ref.
-func nameMatches(name, ref string) bool {
-	topic, id, _, err := eventlog.ParseRef(ref)
-	return name == ref || err == nil && (name == id || name == topic+"/"+id)
+// removeRepeats leaves each event in the plan once, however many of its names were given.
+func (p *Plan) removeRepeats() {
+	seen := map[string]bool{}
+	p.Events = slices.DeleteFunc(p.Events, func(e Delivery) bool {
+		isRepeat := seen[e.Event]
+		seen[e.Event] = true
+		return isRepeat
+	})
 }
 
 // errGone is why the replay of a named event is refused.

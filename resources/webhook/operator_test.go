@@ -153,6 +153,33 @@ func TestEventsAreFoundByName(t *testing.T) {
 	}
 }
 
+// A plan for a hundred names costs about as much as one for a single name. Not parallel: it counts allocations.
+func TestNamesShareOnePassOverTheEvents(t *testing.T) {
+	o := newOperatorFixture(t)
+	var names []string
+	for range 20 {
+		var ops []cluster.Op
+		for range 100 {
+			names = append(names, eventID(len(names)))
+			ops = append(ops, cluster.Op{Path: "topics/orders/" + names[len(names)-1], Value: []byte("1")})
+		}
+		if _, err := o.store.Commit(t.Context(), ops); err != nil {
+			t.Fatal(err)
+		}
+	}
+	o.putState(cursorName, cursor{Topics: []string{"orders"}, At: events.Position{Rev: o.put("topics/other/last", []byte("1"))}})
+	countAllocations := func(n int) float64 {
+		return testing.AllocsPerRun(1, func() {
+			if p, err := o.Plan(t.Context(), "shop", Replay, Choice{Events: names[:n]}); err != nil || len(p.Events) != n {
+				t.Fatalf("the plan for %d names is %+v, %v", n, p, err)
+			}
+		})
+	}
+	if one, many := countAllocations(1), countAllocations(100); many > 2*one {
+		t.Errorf("100 names took %.0f allocations; want at most twice the %.0f of one", many, one)
+	}
+}
+
 // With an external source, events in the ledger are found by name, and any other ref is accepted unchecked.
 func TestEventsOfAnExternalSource(t *testing.T) {
 	o := newOperatorFixture(t)

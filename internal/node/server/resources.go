@@ -233,18 +233,13 @@ func parseQuery(r *http.Request, allowed ...string) (url.Values, error) {
 	return q, nil
 }
 
-// retryTimeout limits a retry request, which may wait for the holder of a webhook.
-const retryTimeout = 15 * time.Second
-
 // retryResource retries a failed or finished resource, whichever node holds it.
 func (s *server) retryResource(r *http.Request) (any, error) {
 	key, err := keyWithoutQuery(r)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), retryTimeout)
-	defer cancel()
-	result, err := s.controlFor(r).Retry(ctx, key)
+	result, err := s.controlFor(r).Retry(r.Context(), key) // each of its steps has a timeout
 	return result, markConflict(err)
 }
 
@@ -268,13 +263,16 @@ func (s *server) restartResource(r *http.Request) (any, error) {
 	return next, markConflict(err)
 }
 
+// triggerTimeout limits a trigger request.
+const triggerTimeout = 15 * time.Second
+
 // triggerResource makes a resource poll, whichever node holds it.
 func (s *server) triggerResource(r *http.Request) (any, error) {
 	key, err := keyWithoutQuery(r)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), retryTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), triggerTimeout)
 	defer cancel()
 	_, err = s.Control.Trigger(ctx, key)
 	return struct{}{}, markConflict(err)

@@ -320,10 +320,13 @@ func Key(r *http.Request) (cluster.Key, error) {
 }
 
 // jsonHandler returns a handler that sends the result of handle as JSON. It maps cluster.ErrNoResource to 404, and adds
-// Retry-After to a 429.
+// Retry-After to a 429. writeTimeout begins when handle returns, so handle must limit its own waits.
 func (s *server) jsonHandler(handle func(*http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
+		response := http.NewResponseController(w)
+		_ = response.SetWriteDeadline(time.Time{}) // fails only if w has no deadlines
 		value, err := handle(r)
+		_ = response.SetWriteDeadline(time.Now().Add(writeTimeout))
 		if errors.Is(err, cluster.ErrNoResource) {
 			if key, keyErr := Key(r); keyErr == nil {
 				err = s.resourceNotFound(key)
