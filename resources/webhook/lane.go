@@ -70,20 +70,19 @@ func (d *delivery) needsOperator() bool { return d.dir == doubtDir && d.dueAt.Is
 //
 // The lane's methods are in this file and in lane_*.go; the package comment gives the subject of each.
 type lane struct {
-	spec         *spec
-	pacer        *pacer          // belongs to the admission; the lane records outcomes in it and schedules retries by it
-	position     events.Position // the log is consumed up to here
-	queue        []*delivery     // read from the log, but not consumed yet
-	active       map[string]*delivery
-	due          dueHeap
-	unsettled    map[string]*delivery   // by ref: those with an entry in waitingDir or doubtDir, even if active
-	byKey        map[string][]*delivery // by ordering key: the first is active, waiting or in doubt, and blocks the others
-	numInDoubt   int
-	numRejected  int                  // how many of unsettled the receiver has rejected
-	deadLetters  []deadLetter         // oldest first
-	firstAttempt map[string]time.Time // by ref: the time of each dead letter's first attempt
-	numEvicted   int                  // dead letters deleted under dead_letter.max and not logged yet
-	disabled     *Disabled
+	spec        *spec
+	pacer       *pacer          // belongs to the admission; the lane records outcomes in it and schedules retries by it
+	position    events.Position // the log is consumed up to here
+	queue       []*delivery     // read from the log, but not consumed yet
+	active      map[string]*delivery
+	due         dueHeap
+	unsettled   map[string]*delivery   // by ref: those with an entry in waitingDir or doubtDir, even if active
+	byKey       map[string][]*delivery // by ordering key: the first is active, waiting or in doubt, and blocks the others
+	numInDoubt  int
+	numRejected int // how many of unsettled the receiver has rejected
+	deadLetters deadLetters
+	numEvicted  int // dead letters deleted under dead_letter.max and not logged yet
+	disabled    *Disabled
 
 	recentDeliveries []Attempt   // the most recent, newest last
 	askResults       []askResult // of the most recent operator requests, newest last
@@ -119,19 +118,12 @@ type lane struct {
 	onFate  func(fate string, d *delivery)
 }
 
-// deadLetter identifies a dead letter and the time at which it became one.
-type deadLetter struct {
-	ref   string
-	since time.Time
-	match match
-}
-
 // newLane returns an empty lane. It calls onFate with one of the metrics.Fate constants whenever an event is
 // delivered, dropped, or stored as waiting, in doubt or dead.
 func newLane(s *spec, p *pacer, specRev, epoch int64, onFate func(string, *delivery)) *lane {
 	return &lane{
 		spec: s, concurrency: s.Concurrency, pacer: p, specRev: specRev, epoch: epoch, onFate: onFate, hasLeftLog: func(string) bool { return false },
-		active: map[string]*delivery{}, unsettled: map[string]*delivery{}, firstAttempt: map[string]time.Time{}, byKey: map[string][]*delivery{},
+		active: map[string]*delivery{}, unsettled: map[string]*delivery{}, byKey: map[string][]*delivery{},
 		changes: map[string][]state.Change{}, notes: notes{byRef: map[string]note{}}, isLazy: s.hasLazyCursor(), rule: s.hashRule(),
 	}
 }
@@ -174,7 +166,7 @@ func (l *lane) queueAck(ref string) {
 
 // isDead reports whether the event ref is a dead letter.
 func (l *lane) isDead(ref string) bool {
-	_, dead := l.firstAttempt[ref]
+	_, dead := l.deadLetters.find(ref)
 	return dead
 }
 
@@ -353,8 +345,7 @@ func (l *lane) putEntry(d *delivery, dir string, e entry) {
 	e.Match, d.since = d.match, e.Since
 	l.changes[d.ref] = append(l.changes[d.ref], state.Change{Name: dir + d.ref, Value: mustMarshal(e)})
 	if dir == deadDir {
-		l.deadLetters = append(l.deadLetters, deadLetter{d.ref, e.Since, d.match})
-		l.firstAttempt[d.ref] = d.firstAttemptAt
+		l.deadLetters.add(deadLetter{d.ref, e.Since, d.firstAttemptAt, d.match})
 		return
 	}
 	l.trackUnsettled(d, dir, e.Status)
@@ -390,13 +381,12 @@ func (l *lane) deleteEntry(d *delivery) {
 
 // deleteDeadLetter deletes the dead letter ref, if there is one, and returns the time of its first attempt.
 func (l *lane) deleteDeadLetter(ref string) (first time.Time) {
-	first, dead := l.firstAttempt[ref]
+	b, dead := l.deadLetters.find(ref)
 	if dead {
-		delete(l.firstAttempt, ref)
-		l.deadLetters = slices.DeleteFunc(l.deadLetters, func(b deadLetter) bool { return b.ref == ref })
+		l.deadLetters.remove(ref)
 		l.queueDelete(ref, deadDir)
 	}
-	return first
+	return b.firstAttemptAt
 }
 
 // queueDelete queues the deletion of the ledger entry of ref in dir. Of several queued changes to one entry, the last

@@ -62,7 +62,7 @@ func (l *lane) sightEvent(ref string) (sighting, match) {
 	case l.active[ref] != nil:
 		return sighting{Event: ref, State: Sending}, ""
 	case l.isDead(ref):
-		b := l.deadLetters[slices.IndexFunc(l.deadLetters, func(b deadLetter) bool { return b.ref == ref })]
+		b, _ := l.deadLetters.find(ref)
 		return sighting{Event: ref, State: Dead, Since: b.since}, b.match
 	}
 	return sighting{Event: ref}, ""

@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"cmp"
 	"container/heap"
 	"errors"
 	"maps"
@@ -100,12 +101,11 @@ func (l *lane) restore(found ledger, now time.Time) {
 	l.restoreHistory(found)
 	found.inferMatches(l.spec)
 	l.losses = losses{trimmed: found.trimmed, own: found.losses, counted: found.losses.To}
-	for _, ref := range slices.Sorted(maps.Keys(found.entries[deadDir])) {
-		e := found.entries[deadDir][ref]
-		l.deadLetters = append(l.deadLetters, deadLetter{ref, e.Since, e.Match})
-		l.firstAttempt[ref] = e.First
+	dead := found.entries[deadDir]
+	byAge := func(a, b string) int { return cmp.Or(dead[a].Since.Compare(dead[b].Since), cmp.Compare(a, b)) }
+	for _, ref := range slices.SortedFunc(maps.Keys(dead), byAge) {
+		l.deadLetters.add(deadLetter{ref, dead[ref].Since, dead[ref].First, dead[ref].Match})
 	}
-	slices.SortStableFunc(l.deadLetters, func(a, b deadLetter) int { return a.since.Compare(b.since) })
 	all, lastFailed := map[string]*delivery{}, entry{}
 	for _, dir := range []string{waitingDir, doubtDir} {
 		for ref, e := range found.entries[dir] {

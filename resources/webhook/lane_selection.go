@@ -205,12 +205,10 @@ func (l *lane) settleDeselected(ref string, now time.Time) {
 // withholdAll records why events are withheld; causes is keyed by ref. An event that is active, or behind another with
 // its ordering key, is left to its own attempt. An event without an entry keeps its fate.
 func (l *lane) withholdAll(causes map[string]error, now time.Time) {
-	for _, b := range slices.Clone(l.deadLetters) {
-		if cause := causes[b.ref]; cause != nil && b.match != matchNone && b.match != matchInherited {
-			l.putWithheld(&delivery{ref: b.ref, firstAttemptAt: l.deleteDeadLetter(b.ref)}, cause, now)
-		}
-	}
 	for _, ref := range slices.Sorted(maps.Keys(causes)) {
+		if b, isDead := l.deadLetters.find(ref); isDead && b.match != matchNone && b.match != matchInherited {
+			l.putWithheld(&delivery{ref: ref, firstAttemptAt: l.deleteDeadLetter(ref)}, causes[ref], now)
+		}
 		if d := l.unsettled[ref]; d != nil && l.active[ref] == nil && l.isFirstOfKey(d) {
 			if i := slices.Index(l.due, d); i >= 0 {
 				heap.Remove(&l.due, i)
@@ -231,7 +229,7 @@ func (l *lane) listCandidates(a Ask) (all []candidate) {
 			}
 		}
 	case a.All == Dead:
-		for _, b := range l.deadLetters {
+		for b := range l.deadLetters.all() {
 			all = append(all, candidate{b.ref, b.match})
 		}
 	case a.All != "":

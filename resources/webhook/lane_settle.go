@@ -177,10 +177,10 @@ func (l *lane) disable(reason string, now time.Time) {
 // returns when the next one expires, or zero.
 func (l *lane) expireDeadLetters(now time.Time) (next time.Time) {
 	limit := l.spec.DeadLetter
-	for len(l.deadLetters) > 0 && len(l.changes) < maxChanges {
-		oldest := l.deadLetters[0]
+	for l.deadLetters.count() > 0 && len(l.changes) < maxChanges {
+		oldest := l.deadLetters.oldest()
 		next = oldest.since.Add(time.Duration(limit.Retention))
-		if len(l.deadLetters) <= limit.Max && next.After(now) {
+		if l.deadLetters.count() <= limit.Max && next.After(now) {
 			return next
 		}
 		reason := "a dead letter for longer than dead_letter.retention"

@@ -205,14 +205,14 @@ func TestDeadLettersAreForgotten(t *testing.T) {
 	}
 	next := b.lane.expireDeadLetters(b.now)
 	b.commit()
-	if dir, _ := b.entry(b.ref(2)); len(b.lane.deadLetters) != 3 || dir != deadDir || b.lane.numEvicted != 2 {
-		t.Errorf("%d dead letters are left, and %d to be reported; want the last 3, and 2", len(b.lane.deadLetters), b.lane.numEvicted)
+	if dir, _ := b.entry(b.ref(2)); b.lane.deadLetters.count() != 3 || dir != deadDir || b.lane.numEvicted != 2 {
+		t.Errorf("%d dead letters are left, and %d to be reported; want the last 3, and 2", b.lane.deadLetters.count(), b.lane.numEvicted)
 	}
 	b.now = next
 	b.lane.expireDeadLetters(b.now)
 	b.commit()
-	if dir, _ := b.entry(b.ref(2)); len(b.lane.deadLetters) != 2 || dir != "" || b.lane.numEvicted != 2 {
-		t.Errorf("%d dead letters are left after an hour; want 2", len(b.lane.deadLetters))
+	if dir, _ := b.entry(b.ref(2)); b.lane.deadLetters.count() != 2 || dir != "" || b.lane.numEvicted != 2 {
+		t.Errorf("%d dead letters are left after an hour; want 2", b.lane.deadLetters.count())
 	}
 }
 

@@ -83,7 +83,7 @@ func (lp *loop) startAtSpec() (err error) {
 // dead letters, and those between the cursor and the start are recorded and reported as skipped.
 func (lp *loop) startAgain(last *cursor, reason error) error {
 	l, now, skips := lp.lane, time.Now(), lp.lane.history.Skips
-	lp.runLogger().Warn("the webhook starts again", "reason", reason, "start", lp.spec.Start, "dead_letters", len(l.unsettled)+len(l.deadLetters))
+	lp.runLogger().Warn("the webhook starts again", "reason", reason, "start", lp.spec.Start, "dead_letters", len(l.unsettled)+l.deadLetters.count())
 	for _, ref := range slices.Sorted(maps.Keys(l.unsettled)) {
 		l.deadLetter(l.unsettled[ref], outcome{err: reason}, "the event was not settled by then", now)
 	}

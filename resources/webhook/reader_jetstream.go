@@ -53,7 +53,7 @@ func (r *reader) adoptCheckpoint(res readResult) {
 		l.settleDeselected(ref, time.Now())
 	}
 	r.fullErr = nil
-	if c.FullAt > 0 && !c.KeepsAcked && len(l.deadLetters) > 0 && len(res.events)+len(l.queue)+len(l.active) == 0 {
+	if c.FullAt > 0 && !c.KeepsAcked && l.deadLetters.count() > 0 && len(res.events)+len(l.queue)+len(l.active) == 0 {
 		r.fullErr = fmt.Errorf("new messages stay in the stream, because max_ack_pending (%d) is reached and dead letters are not "+
 			"acknowledged; see drm deliveries %s, then run drm replay or drm drop, or raise max_ack_pending", c.FullAt, r.claim.Key)
 	}

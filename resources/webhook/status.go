@@ -255,7 +255,7 @@ func (s *statusReporter) notifyFailing(now time.Time) (at time.Time) {
 // there is room again. Only the first deletion in that time is logged, because errors have no rate limit.
 func (s *statusReporter) recordEvictions() {
 	n, limit := s.lane.numEvicted, s.spec.DeadLetter.Max
-	if len(s.lane.deadLetters) < limit {
+	if s.lane.deadLetters.count() < limit {
 		s.numEvicted = 0
 	}
 	if n == 0 {
