@@ -36,6 +36,11 @@ type operator struct {
 	etcdSettings
 	process
 	control *control.Etcd // set by withEtcd
+
+	// A command reads these once, at the first name that it doesn't find.
+	storedNames   *storedNames
+	scheduleNames *[]string
+	numCompared   int // the names that takeCandidates has returned
 }
 
 func newOperator(p process) *operator {
@@ -188,37 +193,66 @@ func (o *operator) suggestIfMissing(ctx context.Context, key cluster.Key, err er
 	if !errors.Is(err, cluster.ErrNoResource) {
 		return err
 	}
-	s, err := o.control.Snapshot(ctx)
-	if err != nil {
-		return err
+	if o.storedNames == nil {
+		s, err := o.control.Snapshot(ctx)
+		if err != nil {
+			return err
+		}
+		o.storedNames = newStoredNames(s)
 	}
-	return o.unknownResourceError(s, key)
+	return o.explainMissing(o.storedNames, key)
 }
 
-// unknownResourceError returns the error for a resource that is not in s. It points out a malformed key or suggests a
-// similar name.
+// unknownResourceError returns the error for a resource that is not in s.
 func (o *operator) unknownResourceError(s *cluster.Snapshot, key cluster.Key) error {
+	return o.explainMissing(newStoredNames(s), key)
+}
+
+// storedNames holds the names in a snapshot that may explain a missing resource.
+type storedNames struct {
+	ids       map[string][]string // by kind
+	malformed []cluster.MalformedInfo
+}
+
+func newStoredNames(s *cluster.Snapshot) *storedNames {
+	n := &storedNames{map[string][]string{}, malformedKeys(s)}
+	for _, info := range s.Resources("") {
+		n.ids[info.Kind] = append(n.ids[info.Kind], info.ID)
+	}
+	return n
+}
+
+// explainMissing returns the error for a missing resource. It points out a malformed key or suggests a similar name.
+func (o *operator) explainMissing(stored *storedNames, key cluster.Key) error {
 	path := cluster.ResourcePath(key)
-	for _, m := range malformedKeys(s) {
+	for _, m := range stored.malformed {
 		if m.Path == path {
 			return fmt.Errorf("the key %s%s exists, but is not a valid resource: %s", o.prefix, path, m.Error)
 		}
 	}
-	ids := map[string][]string{} // by kind
-	for _, info := range s.Resources("") {
-		ids[info.Kind] = append(ids[info.Kind], info.ID)
-	}
 	kind, hint := key.Kind, ""
-	if ids[kind] == nil {
-		kind, hint = nearest.Name(kind, slices.Sorted(maps.Keys(ids))), foreignKinds[strings.TrimSuffix(kind, "s")]
+	if stored.ids[kind] == nil {
+		kind, hint = nearest.Name(kind, slices.Sorted(maps.Keys(stored.ids))), foreignKinds[strings.TrimSuffix(kind, "s")]
 	}
-	const maxCandidates = 10_000 // bounds the search for a similar name
-	if id := nearest.Name(key.ID, ids[kind][:min(len(ids[kind]), maxCandidates)]); id != "" {
+	id := nearest.Name(key.ID, o.takeCandidates(stored.ids[kind]))
+	if id != "" && key != (cluster.Key{Kind: kind, ID: id}) { // the key itself may have been removed since
 		hint = fmt.Sprintf("; did you mean %s/%s?", kind, id)
 	} else if key.Kind == "schedule" {
 		hint = "; for a schedule, use drm describe or drm trigger"
 	}
 	return fmt.Errorf("no resource %s (no key %s%s)%s", key, o.prefix, path, hint)
+}
+
+// maxCandidates bounds the search for similar names, however many names of a command are missing.
+const maxCandidates = 10_000
+
+// takeCandidates returns names for a search for a similar one, or none once the command has used up maxCandidates.
+func (o *operator) takeCandidates(names []string) []string {
+	if o.numCompared >= maxCandidates {
+		return nil
+	}
+	o.numCompared += len(names)
+	return names[:min(len(names), maxCandidates)]
 }
 
 // malformedKeys returns up to a hundred keys under the prefix whose paths drm cannot parse.

@@ -1,8 +1,12 @@
 package main
 
 import (
+	"fmt"
 	"os"
+	"strings"
 	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 func TestPutPauseRemove(t *testing.T) {
@@ -61,4 +65,37 @@ func TestPutFromAFile(t *testing.T) {
 	d.expectRun("", exitUsage, "drm apply -f", "put", "-f", file)
 	d.expectRun("", exitOK, "ticker/a", "get", "ticker/a", "--state", "pending")
 	d.expectRun("", exitOK, "[]", "get", "ticker/a", "--state", "invalid", "-o", "json")
+}
+
+// Missing names share one reading of the cluster, and one bound on the search for similar names. Not parallel: it
+// counts allocations.
+func TestMissingNamesShareOneSearch(t *testing.T) {
+	d := newTestCLI(t)
+	var missing []string
+	for i := range 50 {
+		var ops []clientv3.Op
+		for j := range 100 {
+			ops = append(ops, clientv3.OpPut(fmt.Sprintf("/drm/resources/ticker/t-%d-%d", i, j), "{}"))
+		}
+		if _, err := d.etcd.Txn(t.Context()).Then(ops...).Commit(); err != nil {
+			t.Fatal(err)
+		}
+		missing = append(missing, fmt.Sprintf("ticker/x-%d-0", i))
+	}
+	for _, command := range []string{"remove", "pause", "restart"} {
+		countAllocations := func(n int) float64 {
+			return testing.AllocsPerRun(1, func() {
+				out := d.expectRun("", exitError, fmt.Sprintf("did you mean ticker/t-%d-0?", min(n, 2)-1), append([]string{command}, missing[:n]...)...)
+				if got := strings.Count(out, "no resource"); got != n {
+					t.Errorf("%s reported %d missing names; want %d", command, got, n)
+				}
+			})
+		}
+		if one, many := countAllocations(1), countAllocations(len(missing)); many > 4*one {
+			t.Errorf("%s of %d missing names took %.0f allocations; want at most 4 times the %.0f of one", command, len(missing), many, one)
+		}
+	}
+	if out := d.expectRun("", exitError, "no resource ticker/t-0-0", "remove", missing[0], "ticker/t-0-0", "ticker/t-0-0"); strings.Count(out, "mean ticker/t-0-0") != 1 {
+		t.Errorf("a name that the command had removed was suggested for itself:\n%s", out)
+	}
 }

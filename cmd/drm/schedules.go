@@ -76,8 +76,12 @@ func (o *operator) suggestSchedule(ctx context.Context, name string, err error) 
 	if !errors.Is(err, cluster.ErrNoResource) {
 		return err
 	}
-	names, _ := o.control.ScheduleNames(ctx) // the suggestion is optional
-	return fmt.Errorf("%w%s", err, didYouMean(name, names))
+	if o.scheduleNames == nil {
+		names, _ := o.control.ScheduleNames(ctx) // the suggestion is optional
+		o.scheduleNames = &names
+	}
+	others := slices.DeleteFunc(slices.Clone(o.takeCandidates(*o.scheduleNames)), func(n string) bool { return n == name }) // removed since
+	return fmt.Errorf("%w%s", err, didYouMean(name, others))
 }
 
 func (o *operator) triggerSchedule(ctx context.Context, key cluster.Key) error {
