@@ -22,5 +22,5 @@
 //     published in one call keep their order.
 //   - Events that are not cached are read within one window of bytes for the node, which shrinks when etcd is slow or
 //     a read fails. Readers wait for their turn, and share the read of an event.
-//   - An idle Feed costs a few hundred bytes and no wake-ups.
+//   - An idle Feed costs a few hundred bytes and no wake-ups. Finding its next event visits no topic that has none.
 package eventlog

@@ -1,9 +1,9 @@
 package eventlog
 
 import (
+	"container/heap"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/drm-cluster/drm/events"
@@ -27,7 +27,7 @@ type Feed struct {
 	names            []string
 	after            events.Position
 	ignoreDeletedRev int64 // deletions up to this revision are not a gap
-	topics           []*topic
+	topics           merger
 	gap              *GapError
 	numLost          int // the events in gap
 	lastGapSize      int // the events in the gap that Next returned last
@@ -68,8 +68,8 @@ func (f *Feed) joinIfMatches(t *topic) {
 	}
 	for _, name := range f.names {
 		if Match(name, t.name) {
-			t.subscriptions[f] = len(f.topics)
-			f.topics = append(f.topics, t)
+			t.subscriptions[f] = &subscription{topic: t, next: t.firstAfter(f.after)}
+			heap.Push(&f.topics, t.subscriptions[f])
 			return
 		}
 	}
@@ -77,10 +77,7 @@ func (f *Feed) joinIfMatches(t *topic) {
 
 // leaveTopic removes t from the Feed's topics.
 func (f *Feed) leaveTopic(t *topic) {
-	i, last := t.subscriptions[f], len(f.topics)-1
-	f.topics[i] = f.topics[last]
-	f.topics[i].subscriptions[f] = i
-	f.topics = slices.Delete(f.topics, last, last+1)
+	heap.Remove(&f.topics, t.subscriptions[f].index)
 	delete(t.subscriptions, f)
 }
 
@@ -90,9 +87,9 @@ func (f *Feed) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.globs, f)
-	for _, t := range f.topics {
-		delete(t.subscriptions, f)
-		l.dropTopicIfUnused(t)
+	for _, s := range f.topics {
+		delete(s.topic.subscriptions, f)
+		l.dropTopicIfUnused(s.topic)
 	}
 	f.topics = nil
 }
@@ -144,7 +141,7 @@ func (f *Feed) CountLost() int {
 func (f *Feed) IsDrained() bool {
 	f.log.mu.Lock()
 	defer f.log.mu.Unlock()
-	return f.log.rev > 0 && !slices.ContainsFunc(f.topics, func(t *topic) bool { return t.indexAfter(f.after) < len(t.entries) })
+	return f.log.rev > 0 && f.topics.seek(f.after) == nil
 }
 
 // pickEntries returns up to limit next entries, merged from the Feed's topics. If events are missing before them, it
@@ -156,34 +153,20 @@ func (f *Feed) pickEntries(limit int) (picked []*entry, gap error) {
 	if l.rev == 0 {
 		return nil, nil
 	}
-	heads := make([][]*entry, 0, len(f.topics))
-	for _, t := range f.topics {
-		if rest := t.entries[t.indexAfter(f.after):]; len(rest) > 0 {
-			heads = append(heads, rest)
+	for at := f.after; len(picked) < limit; {
+		e := f.topics.seek(at)
+		if e == nil || e.deletedRev != 0 && len(picked) > 0 {
+			break // the next call starts with the gap
+		}
+		if at = e.at; e.deletedRev == 0 {
+			picked = append(picked, e)
+		} else {
+			f.recordGap(e)
+			f.after = at
 		}
 	}
-	for len(picked) < limit {
-		first := -1
-		for i, h := range heads {
-			if len(h) > 0 && (first < 0 || h[0].at.Compare(heads[first][0].at) < 0) {
-				first = i
-			}
-		}
-		if first < 0 {
-			break
-		}
-		e := heads[first][0]
-		heads[first] = heads[first][1:]
-		switch {
-		case e.deletedRev == 0:
-			picked = append(picked, e)
-			continue
-		case len(picked) == 0:
-			f.recordGap(e)
-			f.after = e.at
-			continue
-		}
-		break // the next call starts with this gap
+	for _, e := range picked { // only advancePast passes them
+		f.topics.include(e.topic.subscriptions[f], e)
 	}
 	if g := f.gap; g != nil {
 		f.gap, f.numLost, f.lastGapSize = nil, 0, f.numLost

@@ -253,13 +253,21 @@ type topic struct {
 	entries       []*entry
 	byPath        map[string]*entry // the entries that are not deleted
 	numDeleted    int               // how many of entries are deleted
-	subscriptions map[*Feed]int     // with the index of this topic in Feed.topics
+	subscriptions map[*Feed]*subscription
 	guess         int64             // the size to expect of an event that was only listed; 0 before the first read
 }
 
 // indexAfter returns the index of the first entry after a position.
 func (t *topic) indexAfter(p events.Position) int {
 	return sort.Search(len(t.entries), func(i int) bool { return t.entries[i].at.Compare(p) > 0 })
+}
+
+// firstAfter returns the first entry after a position, which may be deleted, or nil.
+func (t *topic) firstAfter(p events.Position) *entry {
+	if i := t.indexAfter(p); i < len(t.entries) {
+		return t.entries[i]
+	}
+	return nil
 }
 
 // find returns the entry at a position, or nil if there is none or it is deleted.
@@ -311,7 +319,7 @@ func (t *topic) recordGaps() {
 func (l *Log) ensureTopic(name string) *topic {
 	t := l.topics[name]
 	if t == nil {
-		t = &topic{name: name, byPath: map[string]*entry{}, subscriptions: map[*Feed]int{}}
+		t = &topic{name: name, byPath: map[string]*entry{}, subscriptions: map[*Feed]*subscription{}}
 		l.topics[name] = t
 		for f := range l.globs {
 			f.joinIfMatches(t)
@@ -369,7 +377,8 @@ func (l *Log) applyPut(r cluster.Record) {
 	if r.Value != nil {
 		l.cacheValue(e, r.Value)
 	}
-	for f := range t.subscriptions {
+	for f, s := range t.subscriptions {
+		f.topics.include(s, e)
 		f.notify()
 	}
 }
