@@ -20,6 +20,9 @@ import (
 // Range selects all keys whose paths begin with Below, which must not be empty.
 type Range struct {
 	Below string
+	// Probe makes FollowRange deliver etcd's current revision soon after each value that it receives, even if no key of
+	// the range has changed. It may be nil.
+	Probe <-chan struct{}
 	// KeysOnly omits values from listings. Watch events still have them.
 	KeysOnly bool
 	// Few is a hint that the range usually has few keys. A listing then takes one request instead of two.
@@ -39,6 +42,8 @@ type keyRange struct {
 	after          int64         // if not 0, the watch starts after this revision, and there is no listing
 	freshInterval  time.Duration // how often the watch is proven to be up to date
 	relistInterval time.Duration // how often the range is relisted in the background
+
+	probe <-chan struct{} // as in Range
 }
 
 // controlKeys returns the control range, which holds the keys that planning needs.
@@ -76,7 +81,9 @@ func (s *Store) FollowRange(ctx context.Context, r Range, out chan<- cluster.Bat
 	if err != nil {
 		return s.wrapError("follow "+r.Below, err)
 	}
-	return s.followKeys(ctx, era, s.rangeKeys(r), out)
+	keys := s.rangeKeys(r)
+	keys.probe = r.Probe
+	return s.followKeys(ctx, era, keys, out)
 }
 
 // ErrForgotten means that etcd has compacted the requested revision.
@@ -132,6 +139,37 @@ func (s *Store) Count(ctx context.Context, r Range) (n, rev int64, err error) {
 		return 0, 0, s.wrapError("count keys", s.diagnoseRange(ctx, err, keys))
 	}
 	return answer.Count, answer.Header.Revision, nil
+}
+
+// ListByRevision returns the first limit keys below a prefix that were last written at the revision from or later,
+// without values. They are ordered by that revision, ascending or descending, and in no order within one. more reports
+// whether there are others. etcd visits each key of the range in its index, but sends only these.
+//
+// The error is errors.ErrUnsupported before etcd 3.7, which would load all values of the range at once.
+func (s *Store) ListByRevision(ctx context.Context, below string, from int64, isDescending bool, limit int) (found []cluster.Record, more bool, err error) {
+	keys := s.rangeKeys(Range{Below: below})
+	request := &pb.RangeRequest{
+		Key: keys.first, RangeEnd: keys.end, KeysOnly: true, MinModRevision: from, Limit: int64(limit),
+		SortTarget: pb.RangeRequest_MOD, SortOrder: pb.RangeRequest_ASCEND,
+	}
+	if isDescending {
+		request.SortOrder = pb.RangeRequest_DESCEND
+	}
+	// Streams came with 3.7 too, and unlike the version they are not reserved for root.
+	trial := &lister{s: s, keys: keyRange{keysOnly: true}, nextKey: keys.first, each: func(cluster.Batch) error { return nil }}
+	var answer *pb.RangeResponse
+	if err = trial.streamRemaining(ctx); codeOf(err) == codes.Unimplemented {
+		return nil, false, errors.ErrUnsupported
+	} else if err == nil {
+		answer, err = s.readRange(ctx, "list", request)
+	}
+	if err != nil {
+		return nil, false, s.wrapError("list keys", s.diagnoseRange(ctx, err, keys))
+	}
+	for _, kv := range answer.Kvs {
+		found = append(found, s.decodeRecord(kv))
+	}
+	return found, answer.More, nil
 }
 
 // lister reads a key range at one revision and passes it to a callback in batches: at least one batch, even for an

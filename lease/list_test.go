@@ -28,6 +28,16 @@ func TestFollowListsInPagesOfOneRevision(t *testing.T) {
 	checkListsOneRevision(t, s, 4)
 }
 
+// An etcd before 3.7 would load every value to sort the keys.
+func TestOldEtcdIsNotAskedToSort(t *testing.T) {
+	endpoints := interceptCalls(t, etcdtest.Start(t), "/etcdserverpb.KV/RangeStream", func() error {
+		return status.Error(codes.Unimplemented, "unknown method RangeStream")
+	})
+	if _, _, err := open(t, endpoints).ListByRevision(testContext(t), "topics/a/", 0, false, 1); !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("got %v; want %v", err, errors.ErrUnsupported)
+	}
+}
+
 func TestFollowListsAStreamOfOneRevision(t *testing.T) {
 	checkListsOneRevision(t, open(t, etcdtest.Start(t).Endpoints()), 1)
 }

@@ -62,6 +62,23 @@ func (s *Store) awaitHeader(ctx context.Context) (*pb.ResponseHeader, error) {
 	return answer.GetHeader(), err
 }
 
+// probeOnDemand sends a probe to probes after each value from demands, until ctx ends.
+func (s *Store) probeOnDemand(ctx context.Context, demands <-chan struct{}, probes chan<- revisionProbe) {
+	for {
+		select {
+		case <-demands:
+		case <-ctx.Done():
+			return
+		}
+		began, at := time.Now(), Boottime()
+		header, err := s.readHeader(ctx)
+		select {
+		case probes <- revisionProbe{at, time.Since(began), header.GetRevision(), header.GetRaftTerm(), header.GetMemberId(), err}:
+		case <-ctx.Done():
+		}
+	}
+}
+
 // handleProbe delivers a freshness batch if the watch has reached the revision of p. Otherwise it queues p and requests
 // progress. It ignores a failed probe, unless it detected a restore.
 func (w *watchSession) handleProbe(ctx context.Context, p revisionProbe) error {

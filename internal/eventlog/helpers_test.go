@@ -32,9 +32,9 @@ type rig struct {
 }
 
 // newRig returns a rig whose Log starts to follow etcd when run is called.
-func newRig(t testing.TB, o Options) *rig {
+func newRig(t testing.TB, o Options, etcdFlags ...string) *rig {
 	t.Helper()
-	endpoints := etcdtest.Start(t).Endpoints()
+	endpoints := etcdtest.Start(t, etcdFlags...).Endpoints()
 	store, err := lease.Open(lease.Config{Endpoints: endpoints, RequestTimeout: 30 * time.Second})
 	if err != nil {
 		t.Fatal(err)

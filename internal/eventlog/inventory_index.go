@@ -2,14 +2,11 @@ package eventlog
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"slices"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/lease"
 )
 
 const (
@@ -102,24 +99,8 @@ func (l logInventory) appendEvents(chunk []Stored, topic string, after events.Po
 	return chunk
 }
 
-// CatchUp implements Inventory. It asks etcd for the log's last change, because the watch of a quiet log reports
-// the current revision only now and then.
-func (l logInventory) CatchUp(ctx context.Context) error {
-	if err := l.awaitRevision(ctx, 1); err != nil {
-		return err
-	}
-	l.mu.Lock()
-	rev := l.rev
-	l.mu.Unlock()
-	_, err := l.store.ListChanges(ctx, Root, rev, func(r cluster.Record) { rev = r.Rev })
-	if errors.Is(err, lease.ErrForgotten) {
-		rev, err = l.store.Revision(ctx)
-	}
-	if err != nil {
-		return err
-	}
-	return l.awaitRevision(ctx, rev)
-}
+// CatchUp implements Inventory.
+func (l logInventory) CatchUp(ctx context.Context) error { return l.catchUp(ctx) }
 
 // Measure implements Inventory.
 func (l logInventory) Measure(ctx context.Context) error {

@@ -57,6 +57,7 @@ type Log struct {
 	startOnce sync.Once
 	started   chan struct{} // closed by the first Subscribe
 	stopped   chan struct{} // closed when Run has returned
+	probe     chan struct{} // the lease.Range.Probe of the watch; capacity 1
 
 	mu          sync.Mutex
 	topics      map[string]*topic
@@ -73,7 +74,8 @@ type Log struct {
 	listingRev int64
 }
 
-// Open returns a Log. It reads nothing until Run is running and Subscribe, Exceeds or Inventory has been called.
+// Open returns a Log. It reads nothing until Run is running and Subscribe, Exceeds, Look or Inventory has been
+// called.
 func Open(store *lease.Store, o Options) *Log {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
@@ -83,7 +85,7 @@ func Open(store *lease.Store, o Options) *Log {
 	}
 	return &Log{
 		store: store, log: o.Log, maxBytes: o.Memory,
-		started: make(chan struct{}), stopped: make(chan struct{}), revChanged: make(chan struct{}),
+		started: make(chan struct{}), stopped: make(chan struct{}), probe: make(chan struct{}, 1), revChanged: make(chan struct{}),
 		topics: map[string]*topic{}, globs: map[*Feed]struct{}{}, window: newFetchWindow(),
 	}
 }
@@ -102,7 +104,7 @@ func (l *Log) Run(ctx context.Context) error {
 	following.Go(func() {
 		defer close(batches)
 		for ctx.Err() == nil {
-			err := l.store.FollowRange(ctx, lease.Range{Below: Root, KeysOnly: true}, batches)
+			err := l.store.FollowRange(ctx, lease.Range{Below: Root, KeysOnly: true, Probe: l.probe}, batches)
 			if ctx.Err() == nil {
 				l.log.Warn("restarting the watch on topics", "err", err)
 				_ = times.Sleep(ctx, retryDelay)
@@ -186,6 +188,28 @@ func (l *Log) Get(ctx context.Context, ref string) (events.Event, error) {
 	return found[0], nil
 }
 
+// catchUp waits until the index has every change that was committed before the call.
+func (l *Log) catchUp(ctx context.Context) error {
+	rev, err := l.store.Revision(ctx)
+	if err != nil {
+		return err
+	}
+	if l.indexedRevision() < rev {
+		select {
+		case l.probe <- struct{}{}: // the watch of a quiet log otherwise reports the revision only now and then
+		default:
+		}
+	}
+	return l.awaitRevision(ctx, rev)
+}
+
+// indexedRevision returns the revision up to which the index is complete, or 0 before the first listing.
+func (l *Log) indexedRevision() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.rev
+}
+
 // awaitRevision waits until the index is complete up to rev, which another node may have seen first.
 func (l *Log) awaitRevision(ctx context.Context, rev int64) error {
 	return l.awaitRevisionUntil(ctx, rev, nil)
@@ -254,7 +278,7 @@ type topic struct {
 	byPath        map[string]*entry // the entries that are not deleted
 	numDeleted    int               // how many of entries are deleted
 	subscriptions map[*Feed]*subscription
-	guess         int64             // the size to expect of an event that was only listed; 0 before the first read
+	guess         int64 // the size to expect of an event that was only listed; 0 before the first read
 }
 
 // indexAfter returns the index of the first entry after a position.

@@ -198,7 +198,7 @@ func parseEvent(format string, header http.Header, body []byte) (e events.Event,
 const (
 	defaultEventLimit = 20
 	maxEventLimit     = 1000
-	// maxEventLists limits concurrent listings of events, because each lists all keys of a topic.
+	// maxEventLists limits concurrent listings of events, because each may hold 4 MiB of them.
 	maxEventLists    = 2
 	eventListTimeout = 20 * time.Second
 )
