@@ -267,8 +267,8 @@ func hasNoSharedFields(spec []byte) bool {
 // decode parses the shared fields of spec. It matches names exactly, as the kinds do; encoding/json would accept
 // "Paused" for "paused".
 func (s *Shared) decode(spec []byte) error {
-	var members map[string]json.RawMessage
-	if err := json.Unmarshal(spec, &members); err != nil {
+	members, err := scan.DecodeMembers(spec)
+	if err != nil {
 		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 			return fmt.Errorf("it is a %s; it must be a JSON object", strings.Replace(wrong.Value, "array", "list", 1))
 		}
@@ -294,7 +294,7 @@ func (s *Shared) decode(spec []byte) error {
 	var sink struct {
 		Type string `json:"type"`
 	}
-	if json.Unmarshal(members["sink"], &sink) == nil && sink.Type == "receive" {
+	if raw := members["sink"]; raw != nil && json.Unmarshal(raw, &sink) == nil && sink.Type == "receive" {
 		if s.Requires == nil {
 			s.Requires = map[string]string{}
 		}

@@ -116,12 +116,7 @@ const (
 // text or bytes, becomes the data. Every value is therefore a valid event, and no part of it is lost.
 func decodeEvent(e *events.Event, value []byte) {
 	value = text.OrBytes(value)
-	var err error
-	members, ok := scan.Members(value)
-	if !ok {
-		members = nil // discard the partial result
-		err = json.Unmarshal(value, &members)
-	}
+	members, err := scan.DecodeMembers(value)
 	if err == nil && isEnvelope(members) {
 		decodeEnvelope(e, members)
 	} else {

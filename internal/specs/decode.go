@@ -203,15 +203,15 @@ func tooManyErrors(errs []error, at int, path string) error {
 // forEachElement calls visit for each element of a JSON array and joins the errors. It stops at maxErrors.
 func forEachElement(raw []byte, at int, path string, visit func(path string, raw []byte, at int) error) error {
 	var errs []error
-	for i, start := 0, scan.AfterComma(raw, 1); raw[start] != ']'; i++ {
+	i := 0
+	for element := range scan.Parts(raw, 0) {
 		if len(errs) == MaxErrors {
 			return tooManyErrors(errs, at, path)
 		}
-		end := scan.AfterValue(raw, start)
-		if err := visit(path+"["+strconv.Itoa(i)+"]", raw[start:end:end], at+start); err != nil {
+		if err := visit(path+"["+strconv.Itoa(i)+"]", raw[element.From:element.To:element.To], at+element.From); err != nil {
 			errs = append(errs, err)
 		}
-		start = scan.AfterComma(raw, end)
+		i++
 	}
 	return errors.Join(errs...)
 }
@@ -221,18 +221,17 @@ func forEachElement(raw []byte, at int, path string, visit func(path string, raw
 func forEachMember(raw []byte, at int, path string, visit func(key string, keyAt int, value []byte, valueAt int) error) error {
 	seen := map[string]bool{}
 	var errs []error
-	for keyAt := scan.AfterComma(raw, 1); raw[keyAt] != '}'; {
+	for member := range scan.Parts(raw, 0) {
 		if len(errs) == MaxErrors {
 			return tooManyErrors(errs, at, path)
 		}
-		key, start := string(scan.Unquote(raw[keyAt:scan.AfterText(raw, keyAt+1)])), scan.AfterName(raw, keyAt)
-		end := scan.AfterValue(raw, start)
+		key := string(member.Name)
 		if seen[key] {
-			errs = append(errs, errorAt(at+keyAt, joinPath(path, key), "is given twice; keep one"))
-		} else if err := visit(key, at+keyAt, raw[start:end:end], at+start); err != nil {
+			errs = append(errs, errorAt(at+member.At, joinPath(path, key), "is given twice; keep one"))
+		} else if err := visit(key, at+member.At, raw[member.From:member.To:member.To], at+member.From); err != nil {
 			errs = append(errs, err)
 		}
-		seen[key], keyAt = true, scan.AfterComma(raw, end)
+		seen[key] = true
 	}
 	return errors.Join(errs...)
 }

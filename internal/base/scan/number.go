@@ -2,6 +2,8 @@ package scan
 
 import (
 	"encoding/json"
+	"encoding/json/jsontext"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -69,7 +71,7 @@ func HasNumbers(v any) bool {
 func ShortenNumbers(v any) any {
 	switch v := v.(type) {
 	case json.Number:
-		if f, ok := ToFloat(v).(float64); ok && sameNumber(string(v), strconv.FormatFloat(f, 'e', -1, 64)) {
+		if f, ok := parseExactFloat(string(v)); ok {
 			return f
 		}
 	case []any:
@@ -86,6 +88,41 @@ func ShortenNumbers(v any) any {
 		return members
 	}
 	return v
+}
+
+// exactDigits is the number of decimal digits that a float64 always preserves, unless it is next to its limits.
+const exactDigits = 15
+
+// parseExactFloat returns the float64 that preserves a JSON number with a fraction or an exponent, if there is one.
+func parseExactFloat(number string) (f float64, ok bool) {
+	if !strings.ContainsAny(number, ".eE") {
+		return 0, false
+	}
+	f, err := strconv.ParseFloat(number, 64)
+	isShort := len(number) <= exactDigits && math.Abs(f) > 1e-300
+	return f, err == nil && (isShort || sameNumber(number, strconv.FormatFloat(f, 'e', -1, 64)))
+}
+
+// AppendShortNumber appends a JSON number as Append would after ParseExact and ShortenNumbers: 21.50 as 21.5, 1e2 as 100
+// and -0 as 0. Most numbers need no conversion for that.
+func AppendShortNumber(b []byte, number string) []byte {
+	hasFraction, hasExponent := false, false
+	for i := range len(number) {
+		hasFraction, hasExponent = hasFraction || number[i] == '.', hasExponent || number[i] > '9'
+	}
+	switch {
+	case number == "-0":
+		return append(b, '0')
+	case hasExponent || hasFraction && strings.HasPrefix(strings.TrimPrefix(number, "-"), "0.000000"): // may be written as 1e-7
+	case !hasFraction || number[len(number)-1] != '0':
+		return append(b, number...)
+	case len(number) <= exactDigits:
+		return append(b, strings.TrimSuffix(strings.TrimRight(number, "0"), ".")...)
+	}
+	if f, ok := parseExactFloat(number); ok {
+		return jsontext.AppendFloat(b, f, 64)
+	}
+	return append(b, number...)
 }
 
 // sameNumber reports whether two JSON numbers are exactly equal.

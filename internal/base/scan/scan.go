@@ -54,6 +54,16 @@ func Members(b []byte) (members map[string]json.RawMessage, ok bool) {
 	return members, i >= 0 && s.skipSpace(i) == len(b)
 }
 
+// DecodeMembers is a faster json.Unmarshal into a map. The values may be slices of b.
+func DecodeMembers(b []byte) (map[string]json.RawMessage, error) {
+	if members, ok := Members(b); ok {
+		return members, nil
+	}
+	var members map[string]json.RawMessage
+	err := json.Unmarshal(b, &members)
+	return members, err
+}
+
 // Text decodes a JSON string without escapes. ok is false if raw is not a string, or if the caller must fall back to
 // json.Unmarshal.
 func Text(raw []byte) (text string, ok bool) {

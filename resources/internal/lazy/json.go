@@ -19,8 +19,8 @@ func ParseJSON(text []byte, maxBody int) (any, error) {
 	if err := f.Document.checkJSONLimits(); err != nil {
 		return nil, fmt.Errorf("read JSON: %w", err)
 	}
-	data, _ := f.readJSONValue(scan.AfterSpace(text, 0))
-	return data, nil
+	from := scan.AfterSpace(text, 0)
+	return f.readJSONValue(from, scan.AfterValue(text, from)), nil
 }
 
 // checkJSONLimits checks the length of each object and list, and their depth, because each level reads those below it.
@@ -46,33 +46,29 @@ func (d *Document) checkJSONLimits() error {
 	return nil
 }
 
-// readJSONValue returns the data that begins at the offset i, and the offset after it.
-func (f *Format) readJSONValue(i int) (data any, end int) {
-	text := f.Document.text
-	if end = scan.AfterValue(text, i); text[i] == '{' || text[i] == '[' {
-		return f.Defer(i, end), end
+// readJSONValue returns the data in a range of the document's text.
+func (f *Format) readJSONValue(from, to int) any {
+	text := f.Document.text[from:to]
+	if text[0] == '{' || text[0] == '[' {
+		return f.Defer(from, to)
 	}
-	data, _ = scan.ParseExact(text[i:end]) // the document is valid
-	return data, end
+	data, _ := scan.ParseExact(text) // the document is valid
+	return data
 }
 
 // parseLevel is Format.Parse for JSON. The objects and lists inside v stay Values, so that they keep their source text.
 func parseLevel(v Value) any {
 	text := v.format.Document.text
-	i := scan.AfterSpace(text, int(v.from)+1)
 	if text[v.from] == '[' {
 		list := []any{}
-		for text[i] != ']' {
-			element, end := v.format.readJSONValue(i)
-			list, i = append(list, element), scan.AfterComma(text, end)
+		for element := range scan.Parts(text, int(v.from)) {
+			list = append(list, v.format.readJSONValue(element.From, element.To))
 		}
 		return list
 	}
 	members := map[string]any{}
-	for text[i] != '}' {
-		name := scan.Unquote(text[i:scan.AfterText(text, i+1)])
-		member, end := v.format.readJSONValue(scan.AfterName(text, i))
-		members[string(name)], i = member, scan.AfterComma(text, end)
+	for member := range scan.Parts(text, int(v.from)) {
+		members[string(member.Name)] = v.format.readJSONValue(member.From, member.To)
 	}
 	return members
 }
