@@ -93,7 +93,15 @@ func (h *hasher) addValue(v any, omitted Omission) {
 		}
 		h.addObject(first, omitted)
 	case []any:
-		h.addList(len(v), omitted, func(i int, omitted Omission) { h.addValue(v[i], omitted) })
+		if omitted != nil {
+			omitted = omitted.EnterList(len(v))
+		}
+		h.pending = append(h.pending, '[')
+		for i, element := range v {
+			h.pending = scan.AppendComma(h.pending, i)
+			h.addValue(element, omitted)
+		}
+		h.pending = append(h.pending, ']')
 	case string:
 		h.pending = scan.AppendText(h.pending, v)
 	case int:
@@ -103,7 +111,7 @@ func (h *hasher) addValue(v any, omitted Omission) {
 	case nil:
 		h.pending = append(h.pending, "null"...)
 	case json.Number:
-		h.addNumber(string(v))
+		h.pending = scan.AppendShortNumber(h.pending, string(v))
 	default:
 		if h.reparses {
 			h.addValue(expr.ParseData(h.encodeValue(v)), omitted)
@@ -118,47 +126,26 @@ func (h *hasher) addJSON(text []byte, omitted Omission) {
 	if len(h.pending) >= maxPending {
 		h.flush()
 	}
-	switch start := scan.AfterSpace(text, 1); text[0] {
+	switch text[0] {
 	case '{':
 		first := len(h.members)
-		for i := start; text[i] != '}'; {
-			end := scan.AfterText(text, i+1)
-			name, from := scan.Unquote(text[i:end]), scan.AfterSpace(text, scan.AfterSpace(text, end)+len(":"))
-			to := scan.AfterValue(text, from)
-			h.members, i = append(h.members, member{name: viewText(name), text: text[from:to]}), scan.AfterComma(text, to)
+		for m := range scan.Parts(text, 0) {
+			h.members = append(h.members, member{name: viewText(m.Name), text: text[m.From:m.To]})
 		}
 		h.addObject(first, omitted)
 	case '[':
-		length := 0
-		for i := start; text[i] != ']'; i = scan.AfterComma(text, scan.AfterValue(text, i)) {
-			length++
-		}
-		h.addList(length, omitted, func(_ int, omitted Omission) {
-			end := scan.AfterValue(text, start)
-			h.addJSON(text[start:end], omitted)
-			start = scan.AfterComma(text, end)
-		})
+		h.addJSONList(text, omitted)
 	case '"':
 		h.pending = scan.AppendText(h.pending, viewText(scan.Unquote(text)))
 	case 't', 'f', 'n':
 		h.pending = append(h.pending, text...)
 	default:
-		h.addNumber(viewText(text))
+		h.pending = scan.AppendShortNumber(h.pending, viewText(text))
 	}
 }
 
 // viewText returns b as a string without a copy. No document changes while it is hashed, and the hasher keeps none.
 func viewText(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
-
-// addNumber adds a JSON number. Most are canonical as they are written, such as 7 and 21.5, but not 21.50, 1e2 or -0.
-func (h *hasher) addNumber(number string) {
-	hasPadding := strings.Contains(number, ".") && (strings.HasSuffix(number, "0") || strings.Contains(number, "0.00000"))
-	if hasPadding || number == "-0" || strings.ContainsAny(number, "eE") {
-		h.pending = append(h.pending, h.encodeValue(expr.ParseData([]byte(number)))...)
-	} else {
-		h.pending = append(h.pending, number...)
-	}
-}
 
 // encodeValue returns the canonical JSON of v, or sets h.err.
 func (h *hasher) encodeValue(v any) []byte {
@@ -193,17 +180,21 @@ func (h *hasher) addObject(first int, omitted Omission) {
 	h.members, h.pending = h.members[:first], append(h.pending, '}')
 }
 
-// addList adds a list, and calls addElement for each of its elements in order.
-func (h *hasher) addList(length int, omitted Omission, addElement func(i int, omitted Omission)) {
+// addJSONList is addJSON for a list.
+func (h *hasher) addJSONList(text []byte, omitted Omission) {
 	if omitted != nil {
+		length := 0
+		for range scan.Parts(text, 0) {
+			length++
+		}
 		omitted = omitted.EnterList(length)
 	}
 	h.pending = append(h.pending, '[')
-	for i := range length {
-		if i > 0 {
-			h.pending = append(h.pending, ',')
-		}
-		addElement(i, omitted)
+	i := 0
+	for element := range scan.Parts(text, 0) {
+		h.pending = scan.AppendComma(h.pending, i)
+		h.addJSON(text[element.From:element.To], omitted)
+		i++
 	}
 	h.pending = append(h.pending, ']')
 }

@@ -29,3 +29,19 @@ func FuzzHashValue(f *testing.F) {
 		}
 	})
 }
+
+func TestHashOfNumbersAllocatesOnlyItself(t *testing.T) {
+	item, _ := lazy.ParseJSON([]byte(`[`+strings.Repeat("21.5, 21.0, -3.250, 1.5e-07, ", 1000)+`0]`), 0)
+	if n := testing.AllocsPerRun(10, func() { HashValue(item) }); n > 20 { // the race detector empties pools
+		t.Errorf("4,000 numbers take %v allocations; want none for a number", n)
+	}
+}
+
+// BenchmarkHashNumbers hashes an item with 25 numbers.
+func BenchmarkHashNumbers(b *testing.B) {
+	item, _ := lazy.ParseJSON([]byte(`{"station": "a", "values": [`+strings.Repeat("21.5, 21.0, -3.250, 1.5e-07, ", 6)+`0]}`), 0)
+	b.ReportAllocs()
+	for b.Loop() {
+		HashValue(item)
+	}
+}
