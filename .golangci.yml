@@ -105,7 +105,7 @@ linters:
           allow: [
             $gostd, *cluster, *base, *lease, *events, *specs, *eventlog, *state, *control, *metrics, &kinds github.com/drm-cluster/drm/resources/,
             code.dny.dev/ssrf$, github.com/expr-lang/expr, github.com/golang-jwt/jwt/v5$, github.com/gomodule/redigo/redis$,
-            github.com/gorilla/websocket$, github.com/icholy/digest$, github.com/nats-io, golang.org/x]
+            github.com/gorilla/websocket$, github.com/icholy/digest$, github.com/klauspost/compress, github.com/nats-io, golang.org/x]
         2-assembly:
           list-mode: strict
           files: ["${base-path}/resources/*.go", "!$test"]
