@@ -30,8 +30,8 @@ var (
 type xmlNode struct {
 	*xmlName // repeated elements share one
 
-	value    any
-	from, to uint32 // the range of an element with an end tag in the document; otherwise 0
+	value   any
+	isSmall bool // an element below lazy.LargeSize
 }
 
 // xmlName is the name of a node. The marker of an attribute is "@".
@@ -52,8 +52,8 @@ type xmlReader struct {
 	decoder    *xml.Decoder
 	unchecked  []byte            // the decoder's text, unless it has been read before
 	namespaces map[string]string // by prefix
-	inherited  map[string]string // the namespaces around the text, if that is a part of a document
-	document   *lazy.Document    // nil if all elements are to stay parsed
+	format     *lazy.Format      // nil if all elements are to stay parsed
+	encoded    []byte            // a buffer for addChild
 	unread     xml.Token         // an end tag that belongs to an outer element
 	text       []byte            // of all elements so far, in the document's order
 }
@@ -75,7 +75,7 @@ func readXML(doc []byte, rules xmlRules) (any, error) {
 	}
 	r := xmlReader{xmlRules: rules, decoder: newXMLDecoder(doc), unchecked: doc, namespaces: map[string]string{}}
 	if len(doc) >= lazy.MinSize {
-		r.document = lazy.NewDocument(doc, rules.maxBody)
+		r.format = newChildFormat(len(doc), rules.maxBody)
 	}
 	var root xmlNode
 	for {
@@ -122,14 +122,6 @@ func (r *xmlReader) nextToken() (xml.Token, error) {
 	return r.decoder.RawToken()
 }
 
-// findNamespace returns the namespace that a prefix stands for, or "".
-func (r *xmlReader) findNamespace(prefix string) string {
-	if namespace, isDeclared := r.namespaces[prefix]; isDeclared {
-		return namespace
-	}
-	return r.inherited[prefix]
-}
-
 // readElement reads the element that start opens, in the scope of its namespace declarations.
 func (r *xmlReader) readElement(start xml.StartElement, depth int) (element xmlNode, err error) {
 	if depth > maxDepth {
@@ -144,11 +136,11 @@ func (r *xmlReader) readElement(start xml.StartElement, depth int) (element xmlN
 			nodes = append(nodes, xmlNode{xmlName: &xmlName{marker: "@", prefix: a.Name.Space, name: a.Name.Local, namespace: a.Name.Space}, value: a.Value})
 			continue
 		}
-		outer := r.findNamespace(prefix)
+		outer := r.namespaces[prefix]
 		defer func() { r.namespaces[prefix] = outer }()
 		r.namespaces[prefix] = a.Value
 	}
-	element.xmlName = &xmlName{prefix: start.Name.Space, name: start.Name.Local, namespace: cmp.Or(r.findNamespace(start.Name.Space), start.Name.Space)}
+	element.xmlName = &xmlName{prefix: start.Name.Space, name: start.Name.Local, namespace: cmp.Or(r.namespaces[start.Name.Space], start.Name.Space)}
 	from := len(r.text)
 	r.separateBlock(element.name)
 	content, err := r.readContent(start.Name, nodes, depth)
@@ -177,7 +169,7 @@ func (r *xmlReader) readContent(name xml.Name, nodes []xmlNode, depth int) (xmlC
 	var text strings.Builder
 	var hasText, childFollowsText, interrupted bool
 	needsEnd := !slices.Contains(optionalEnd, strings.ToLower(name.Local))
-	children := xmlChildren{nodes: nodes, from: r.decoder.InputOffset(), depth: depth + 1}
+	children := xmlChildren{nodes: nodes, from: r.decoder.InputOffset()}
 	for {
 		at := r.decoder.InputOffset()
 		token, err := r.nextToken()
@@ -216,6 +208,29 @@ func (r *xmlReader) readContent(name xml.Name, nodes []xmlNode, depth int) (xmlC
 // groupByNamespace returns the members of an element whose namespace is parent. Where several namespaces use one name,
 // only the namespace with the highest rank keeps the bare name. The others get prefix:name, or {namespace}name.
 func groupByNamespace(nodes []xmlNode, parent string) map[string]any {
+	owners, members := findOwners(nodes, parent), map[string]any{}
+	for _, n := range nodes {
+		key := n.marker + n.name
+		switch owner, isShared := owners[key]; {
+		case !isShared, owner.namespace == n.namespace && owner.rank(parent) > 0:
+		case n.prefix != "":
+			key = n.marker + n.prefix + ":" + n.name
+		default:
+			key = fmt.Sprintf("{%.200s}%s", n.namespace, n.name)
+		}
+		addMember(members, key, n.value)
+	}
+	return members
+}
+
+// findOwners returns the node with the highest rank for each name that several namespaces use.
+func findOwners(nodes []xmlNode, parent string) map[string]xmlNode {
+	isForeign := func(n xmlNode) bool {
+		return n.marker == "" && n.namespace != parent || n.marker != "" && n.namespace != ""
+	}
+	if !slices.ContainsFunc(nodes, isForeign) {
+		return nil
+	}
 	owners, shared := map[string]xmlNode{}, map[string]bool{}
 	for _, n := range nodes {
 		key := n.marker + n.name
@@ -227,19 +242,8 @@ func groupByNamespace(nodes []xmlNode, parent string) map[string]any {
 			owners[key] = n
 		}
 	}
-	members := map[string]any{}
-	for _, n := range nodes {
-		key := n.marker + n.name
-		switch owner := owners[key]; {
-		case !shared[key], owner.namespace == n.namespace && owner.rank(parent) > 0:
-		case n.prefix != "":
-			key = n.marker + n.prefix + ":" + n.name
-		default:
-			key = fmt.Sprintf("{%.200s}%s", n.namespace, n.name)
-		}
-		addMember(members, key, n.value)
-	}
-	return members
+	maps.DeleteFunc(owners, func(key string, _ xmlNode) bool { return !shared[key] })
+	return owners
 }
 
 // rank orders the claims to a bare name: having no prefix counts most, then sharing the parent's namespace.

@@ -1,61 +1,46 @@
 package httppoll
 
 import (
-	"encoding/xml"
-	"maps"
-
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/resources/internal/lazy"
 )
 
 // xmlChildren collects the nodes of an element. Once the element is large, such as the channel of a long feed, each
-// child that is an object is replaced by a lazy.Value, which reads that child again when it is used.
+// small child that is an object is replaced by a lazy.Value of its JSON, which is several times cheaper to read than XML.
 type xmlChildren struct {
-	nodes []xmlNode
-	from  int64 // where the element's content begins
-	depth int   // of the children
+	nodes   []xmlNode
+	from    int64 // where the element's content begins
+	visited int   // the nodes that have been considered for that
+}
 
-	format  *lazy.Format // nil while the element is small
-	visited int          // the nodes that have been considered for that
+// newChildFormat returns the lazy.Format of the children in a document of the given size. Its text begins empty.
+func newChildFormat(size, maxBody int) *lazy.Format {
+	parse := func(v lazy.Value) any {
+		child, _ := scan.ParseExact(v.Text()) // it is valid
+		return child
+	}
+	return &lazy.Format{Document: lazy.NewDocument(make([]byte, 0, size), maxBody), Parse: parse, Encode: lazy.Value.Text}
 }
 
 // addChild adds the element that began at the offset from, and has just been read.
 func (r *xmlReader) addChild(c *xmlChildren, child xmlNode, from int64) error {
 	to := r.decoder.InputOffset()
-	if r.unread == nil {
-		child.from, child.to = uint32(from), uint32(to)
-	}
+	child.isSmall = to-from < lazy.LargeSize
 	if n := len(c.nodes); n > 0 && *c.nodes[n-1].xmlName == *child.xmlName {
 		child.xmlName = c.nodes[n-1].xmlName
 	}
 	c.nodes = append(c.nodes, child)
-	if r.document == nil || to-c.from < lazy.LargeSize {
+	if r.format == nil || to-c.from < lazy.LargeSize {
 		return nil
-	}
-	if c.format == nil {
-		c.format = r.newFormat(c.depth)
 	}
 	for ; c.visited < len(c.nodes); c.visited++ {
 		n := &c.nodes[c.visited]
-		if _, isObject := n.value.(map[string]any); isObject && n.to > 0 && n.to-n.from < lazy.LargeSize {
-			n.value = c.format.Defer(int(n.from), int(n.to))
+		if _, isObject := n.value.(map[string]any); isObject && n.isSmall {
+			r.encoded, _ = scan.Append(r.encoded[:0], n.value) // it has only text
+			if v, ok := r.format.Add(r.encoded); ok {
+				n.value = v
+			}
 		}
 	}
-	return r.document.CheckLength(len(c.nodes))
-}
-
-// newFormat returns the lazy.Format of elements at the given depth, in the scope of the present namespaces.
-func (r *xmlReader) newFormat(depth int) *lazy.Format {
-	rules, namespaces := r.xmlRules, maps.Clone(r.namespaces)
-	parse := func(v lazy.Value) any {
-		part := xmlReader{xmlRules: rules, decoder: newXMLDecoder(v.Text()), namespaces: map[string]string{}, inherited: namespaces}
-		token, _ := part.nextToken()
-		start, _ := token.(xml.StartElement)
-		element, _ := part.readElement(start, depth)
-		return element.value
-	}
-	return &lazy.Format{Document: r.document, Parse: parse, Encode: func(v lazy.Value) []byte {
-		encoded, _ := scan.EncodeJSON(lazy.Open(v)) // it has only text
-		return encoded
-	}}
+	return r.format.Document.CheckLength(len(c.nodes))
 }

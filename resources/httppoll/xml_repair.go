@@ -50,7 +50,8 @@ func repairXML(doc []byte, keepEntities bool) ([]byte, error) {
 
 // dropForbidden returns doc without forbidden characters. Unlike bytes.Map, it leaves invalid UTF-8 as it is.
 func dropForbidden(doc []byte) []byte {
-	if !bytes.ContainsFunc(doc, isForbidden) {
+	isControl := func(c byte) bool { return isForbidden(rune(c)) } // decoding each character would take several times longer
+	if !slices.ContainsFunc(doc, isControl) && !bytes.Contains(doc, []byte("\ufffe")) && !bytes.Contains(doc, []byte("\uffff")) {
 		return doc
 	}
 	kept := make([]byte, 0, len(doc))

@@ -205,7 +205,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A large body is not parsed at once.", broken: "the children of a large element stay parsed",
-		edits: []edit{{"resources/httppoll/xml_lazy.go", "r.document == nil ||", "true ||"}},
+		edits: []edit{{"resources/httppoll/xml_lazy.go", "r.format == nil ||", "true ||"}},
 		in:    "resources/httppoll", test: "TestLargeBodyStaysUnparsed", output: `xml: a body`,
 	},
 	{

@@ -11,6 +11,7 @@ package lazy
 
 import (
 	"fmt"
+	"math"
 	"slices"
 )
 
@@ -64,6 +65,16 @@ type Format struct {
 
 // Defer returns the Value for a range of the document's text.
 func (f *Format) Defer(from, to int) Value { return Value{f, uint32(from), uint32(to)} }
+
+// Add appends text to the document, and returns its Value. ok is false if the document would reach 4 GiB.
+func (f *Format) Add(text []byte) (v Value, ok bool) {
+	d := f.Document
+	if int64(len(d.text))+int64(len(text)) > math.MaxUint32 {
+		return Value{}, false
+	}
+	d.text = append(d.text, text...)
+	return f.Defer(len(d.text)-len(text), len(d.text)), true
+}
 
 // Value is an object or a list that is not parsed.
 type Value struct {
