@@ -218,7 +218,9 @@ func (a *applyCommand) buildReport(err error) applyReport {
 }
 
 // print writes a line and a diff for each change, followed by the totals.
-func (r applyReport) print(w io.Writer) {
+func (r applyReport) print(to io.Writer) {
+	w := bufio.NewWriter(to)
+	defer w.Flush()
 	for _, c := range r.Resources {
 		if c.Action == control.Kept {
 			c.Action = "stays"
@@ -227,7 +229,7 @@ func (r applyReport) print(w io.Writer) {
 			fmt.Fprintln(w, terminal.Sanitize(strings.TrimSuffix(fmt.Sprintf("%s %s: %s", c.Key, c.Action, c.Note), ": ")))
 		}
 		for _, line := range c.Diff {
-			fmt.Fprintf(w, "  %s\n", terminal.Truncate(terminal.Sanitize(line), terminal.MaxCell))
+			fmt.Fprintf(w, "  %s\n", terminal.Truncate(line, terminal.MaxCell))
 		}
 	}
 	var counts []string

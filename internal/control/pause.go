@@ -3,11 +3,11 @@ package control
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/text"
 )
 
@@ -57,52 +57,39 @@ func withPaused(spec []byte, paused bool) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the spec %w", err)
 	}
-	first, at, end := true, 0, 0 // the range of the member, including its name
-	dec := json.NewDecoder(bytes.NewReader(spec))
-	if _, err := dec.Token(); err != nil {
-		return nil, err
+	begin := scan.AfterSpace(spec, 0) + len("{")
+	if !scan.Valid(spec) || spec[begin-1] != '{' {
+		return nil, errors.New("the spec is not a JSON object")
 	}
-	begin := int(dec.InputOffset())
-	for dec.More() {
-		from := int(dec.InputOffset())
-		name, err := dec.Token()
-		if err != nil {
-			return nil, err
-		}
-		var value json.RawMessage
-		if err := dec.Decode(&value); err != nil {
-			return nil, err
-		}
-		if name == "paused" {
-			first, at, end = from == begin, from+bytes.IndexByte(spec[from:], '"'), int(dec.InputOffset())
-			if paused {
-				return replaceRange(spec, end-len(value), end, "true"), nil
-			}
-			break
+	added, first := `"paused":true`, true
+	for member := range scan.Parts(spec, begin-1) {
+		switch {
+		case string(member.Name) != "paused":
+			added, first = `"paused":true,`, false
+		case paused:
+			return replaceRange(spec, member.From, member.To, "true"), nil
+		default:
+			return withoutMember(spec, member.At, member.To, first), nil
 		}
 	}
 	if paused {
-		member := `"paused":true`
-		if bytes.TrimLeft(spec[begin:], " \t\r\n")[0] != '}' {
-			member += ","
-		}
-		return replaceRange(spec, begin, begin, member), nil
+		return replaceRange(spec, begin, begin, added), nil
 	}
-	if end == 0 {
-		return spec, nil
-	}
-	return withoutMember(spec, at, end, first), nil
+	return spec, nil
 }
 
 // setPause is withPaused for any stored value: one that is not a JSON object is returned as it is.
 func setPause(spec []byte, paused bool) []byte {
-	if clean, err := text.UTF8(spec); err == nil && json.Valid(clean) && bytes.TrimSpace(clean)[0] == '{' {
-		spec, _ = withPaused(clean, paused) // it fails only for invalid JSON
+	if changed, err := withPaused(spec, paused); err == nil {
+		return changed
 	}
 	return spec
 }
 
 func isPaused(spec []byte) bool {
+	if !bytes.Contains(text.OrBytes(spec), []byte("true")) { // most specs need no decoding
+		return false
+	}
 	shared, err := cluster.ReadShared(spec)
 	return err == nil && shared.Paused
 }

@@ -5,9 +5,9 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"fmt"
-	"regexp"
+	"iter"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
@@ -19,13 +19,18 @@ var builtInKinds = []string{"http_poll", "redis", "source", "trim", "webhook", "
 // IsBuiltIn reports whether drm itself implements a kind.
 func IsBuiltIn(kind string) bool { return slices.Contains(builtInKinds, kind) }
 
-// messageField matches the fields of built-in kinds that hold a message or a request body.
-var messageField = regexp.MustCompile(`(^|\.)(subscribe|send|message|body|query\..+|resume\.url)$`)
+// isMessageField reports whether a path in a spec of a built-in kind holds a message or a request body.
+func isMessageField(path string) bool {
+	path = "." + path
+	_, parameter, _ := strings.Cut(path, ".query.")
+	return parameter != "" || slices.ContainsFunc([]string{".subscribe", ".send", ".message", ".body", ".resume.url"},
+		func(ending string) bool { return strings.HasSuffix(path, ending) })
+}
 
 // IsVerbatim reports whether the JSON at a path of a spec, such as "handshake[0].send", is passed on as it is written,
 // apart from white space. That is true of messages, and of each field of a custom kind, whose handler gets the text.
 func IsVerbatim(kind, path string) bool {
-	return path != "" && (!IsBuiltIn(kind) || messageField.MatchString(path))
+	return path != "" && (!IsBuiltIn(kind) || isMessageField(path))
 }
 
 // MaxPathBytes is the length of a path below which a comparison treats everything as one value. Otherwise its cost
@@ -59,8 +64,8 @@ func hasSameVerbatim(kind, path string, a, b json.RawMessage) bool {
 	case len(path) >= MaxPathBytes:
 		return true
 	}
-	partsB := splitParts(path, b)
-	for inner, part := range splitParts(path, a) {
+	partsA, partsB := mapParts(path, a), mapParts(path, b)
+	for inner, part := range partsA {
 		if !hasSameVerbatim(kind, inner, part, partsB[inner]) {
 			return false
 		}
@@ -68,21 +73,33 @@ func hasSameVerbatim(kind, path string, a, b json.RawMessage) bool {
 	return true
 }
 
-// splitParts returns the members or elements of the JSON value at path, by their own paths. A scalar has none.
-func splitParts(path string, value json.RawMessage) map[string]json.RawMessage {
-	parts := map[string]json.RawMessage{}
-	var members map[string]json.RawMessage
-	var elements []json.RawMessage
-	if json.Unmarshal(value, &members) != nil {
-		_ = json.Unmarshal(value, &elements) // it fails for a scalar
-	}
-	for name, member := range members {
-		parts[strings.TrimPrefix(path+"."+name, ".")] = member
-	}
-	for i, element := range elements {
-		parts[fmt.Sprintf("%s[%d]", path, i)] = element
+// mapParts returns the members or elements of the JSON value at path, by their own paths.
+func mapParts(path string, value []byte) map[string][]byte {
+	parts := map[string][]byte{}
+	if scan.Valid(value) {
+		for inner, part := range SplitParts(path, value) {
+			parts[inner] = value[part.From:part.To]
+		}
 	}
 	return parts
+}
+
+// SplitParts is scan.Parts for the valid JSON value at a path of a spec. It also returns the path of each part.
+func SplitParts(path string, value []byte) iter.Seq2[string, scan.Part] {
+	return func(yield func(string, scan.Part) bool) {
+		i := 0
+		for part := range scan.Parts(value, scan.AfterSpace(value, 0)) {
+			var inner string
+			if part.Name != nil {
+				inner = strings.TrimPrefix(path+"."+string(part.Name), ".")
+			} else {
+				inner = path + "[" + strconv.Itoa(i) + "]"
+			}
+			if i++; !yield(inner, part) {
+				return
+			}
+		}
+	}
 }
 
 // Canonical returns JSON in a form in which equal values have equal bytes. It returns invalid JSON unchanged. Stored
@@ -92,7 +109,10 @@ func Canonical(spec []byte) []byte { return encodeNumbers(spec, scan.ShortenNumb
 // encodeNumbers returns spec with sorted members, and with its numbers as convert returns them.
 func encodeNumbers(spec []byte, convert func(any) any) []byte {
 	if v, err := scan.ParseExact(spec); err == nil {
-		if written, err := scan.Append(nil, convert(v)); err == nil {
+		if scan.HasNumbers(v) { // convert copies v
+			v = convert(v)
+		}
+		if written, err := scan.Append(make([]byte, 0, len(spec)), v); err == nil {
 			return written
 		}
 	}

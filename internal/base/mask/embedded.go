@@ -47,12 +47,12 @@ func findSecrets(text string, of secrecy, isParameter, onlyNamed bool) []span {
 	}
 	f.findPairs()
 	f.findElements()
-	for _, at := range labelledValue().FindAllStringSubmatchIndex(f.bare, -1) {
+	for _, at := range labelledValue.findAll(f.bare) {
 		name := skipUnmatched(at[2:])
 		value := skipUnmatched(name[2:])
 		f.judgeValue(value[0], value[1], classifyName(f.bare[name[0]:name[1]]), false)
 	}
-	for _, at := range passwordPlaces().FindAllStringSubmatchIndex(f.bare, -1) {
+	for _, at := range passwordPlaces.findAll(f.bare) {
 		value := skipUnmatched(at[2:])
 		f.judgeValue(value[0], value[1], secret, false)
 	}
@@ -72,19 +72,22 @@ func skipUnmatched(groups []int) []int {
 
 // labelledValue has a group for a name and one for its value, where the name is itself a value: in an XML element with
 // the attribute name, in a multipart form, and in XML-RPC.
-var labelledValue = compileLazily(`(?i)\b(?:name|key)=["']([^"'<>]+)["'](?:\s+value=["']([^"']*)|\s*>([^<]+)|\r?\n\r?\n([^\r\n]+))|` +
-	`<name>([^<]+)</name>\s*<value>(?:<string>)?([^<]+)`)
+var labelledValue = newSearch(`(?i)\b(?:name|key)=["']([^"'<>]+)["'](?:\s+value=["']([^"']*)|\s*>([^<]+)|\r?\n\r?\n([^\r\n]+))|`+
+	`<name>([^<]+)</name>\s*<value>(?:<string>)?([^<]+)`, `="`, "='", "<")
 
 // passwordPlaces has a group for each password that its position identifies: in a MySQL or Oracle connection string, in
 // the login of IRC, Redis or FIX, and on a command line.
-var passwordPlaces = compileLazily(`^[\w.-]+:([^/].*)@(?:\w+\(|/)|^jdbc:oracle:\w+:\w+/(.+)@|` +
-	`(?m:^)(?:PASS|AUTH) ([^\r\n]+)|[\x01|]554=([^\x01|]+)|--(?:password|token) (\S+)`)
+var passwordPlaces = newSearch(`^[\w.-]+:([^/].*)@(?:\w+\(|/)|^jdbc:oracle:\w+:\w+/(.+)@|`+
+	`(?m:^)(?:PASS|AUTH) ([^\r\n]+)|[\x01|]554=([^\x01|]+)|--(?:password|token) (\S+)`, "@", "PASS ", "AUTH ", "554=", "--")
 
 // blank stands for the bytes that a search is to skip.
 const blank = "*"
 
 // blankPlaceholders blanks each ${…}, and {signature} as it is used in signing.value.
 func blankPlaceholders(text string) string {
+	if !strings.Contains(text, "{") {
+		return text
+	}
 	bare, start, depth := []byte(text), 0, 0
 	for i := range len(text) {
 		switch {
@@ -104,13 +107,14 @@ func blankPlaceholders(text string) string {
 }
 
 // expression matches a value that is computed from a message or response, such as the login's "token": "data.token".
-var expression = compileLazily(`^(data|cookies|true|false|null|nil)$|(^|[\s(!])(data|headers|event)\??[.\[]\S|\((data|cookies)[,)]`)
+var expression = newSearch(`^(data|cookies|true|false|null|nil)$|(^|[\s(!])(data|headers|event)\??[.\[]\S|\((data|cookies)[,)]`,
+	"data", "cookies", "headers", "event", "true", "false", "null", "nil")
 
 // judgeValue records text[start:end] if it is a secret, given the secrecy of its name. A parameter is judged more
 // strictly than other values, because many services take their key as one.
 func (f *finder) judgeValue(start, end int, of secrecy, isParameter bool) {
 	value := f.bare[start:end]
-	if strings.TrimSpace(value) == "" || of == harmless && !isParameter || f.onlyNamed && of < likely || expression().MatchString(value) {
+	if strings.TrimSpace(value) == "" || of == harmless && !isParameter || f.onlyNamed && of < likely {
 		return
 	}
 	isLiteral := value == f.text[start:end]
@@ -119,30 +123,38 @@ func (f *finder) judgeValue(start, end int, of secrecy, isParameter bool) {
 			of = suspect
 		}
 	}
-	if isLiteral && (of >= likely || of == suspect && isParameter) || !isPlain(value) {
+	isSecret := isLiteral && (of >= likely || of == suspect && isParameter) || !isPlain(value)
+	if isSecret && !expression.isIn(f.bare[start:end]) {
 		f.spans = append(f.spans, span{start, end})
 	}
 }
 
-const (
-	plainWord = `v\d(alpha|beta)|k8s|[a-z]{1,15}|[A-Z]{1,12}|[a-z]{1,3}[A-Z]{2,10}|[a-z]{0,14}([A-Z][a-z]{2,13}){0,4}([A-Z][a-z])?`
-	plainRun  = `(\d{1,20}|\d{0,4}(` + plainWord + `)\d{0,4})`
-)
+const plainWord = `v\d(alpha|beta)|k8s|[a-z]{1,15}|[A-Z]{1,12}|[a-z]{1,3}[A-Z]{2,10}|[a-z]{0,14}([A-Z][a-z]{2,13}){0,4}([A-Z][a-z])?`
 
 var (
-	plainText = compileLazily(`^` + plainRun + `([^A-Za-z0-9]` + plainRun + `)*$`)
+	plainRun  = compileLazily(`^(\d{1,20}|\d{0,4}(` + plainWord + `)\d{0,4})$`)
 	uuidStart = compileLazily(`(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-`) // its short groups may all pass for words
 )
 
 // isPlain reports whether text consists of words, numbers and punctuation, as BTC-USD, btcusdt@depth20@100ms and
 // 2026-01-31T12:00:00Z do.
 func isPlain(text string) bool {
-	return plainText().MatchString(text) && !uuidStart().MatchString(text)
+	for run := range strings.FieldsFuncSeq(text, func(r rune) bool { return r > unicode.MaxASCII || !isAlphanumeric(byte(r)) }) {
+		if !isSimpleRun(run) && !plainRun().MatchString(run) {
+			return false
+		}
+	}
+	return strings.Count(text, "-") < 4 || !uuidStart().MatchString(text)
+}
+
+// isSimpleRun reports whether run is one of the most common matches of plainRun, such as orders, BTC, v1 or 2026.
+func isSimpleRun(run string) bool {
+	word := strings.TrimRightFunc(run, unicode.IsDigit)
+	isOneCase := strings.TrimFunc(word, unicode.IsLower) == "" || strings.TrimFunc(word, unicode.IsUpper) == ""
+	return len(run) <= 12 && (word == "" || isOneCase && len(run)-len(word) <= 4)
 }
 
 var (
-	// pairStart matches a name (group 1), the quote that may close it (2), "=" or ":" (3), and the following space.
-	pairStart = compileLazily(`([A-Za-z_][\w.%\[\]-]*)(\\*["']?)[ \t]*([=:])[ \t]*`)
 	// The ends of unquoted values. A password in a connection string may contain spaces, and ends before the next name.
 	parameterEnd = compileLazily(`[&;\s"'<#]`)
 	formValueEnd = compileLazily(`[&\r\n]`)
@@ -152,11 +164,48 @@ var (
 	openingQuote = compileLazily(`^\\{0,7}["']`)
 )
 
+// pair is the start of name=value or name:value.
+type pair struct {
+	name                             string
+	start, valueStart                int
+	isEquals, isQuotedName, isSpaced bool // isSpaced: before the value
+}
+
+// listPairs returns the pairs in text. Each is a match of
+//
+//	[A-Za-z_][\w.%\[\]-]*\\*["']?[ \t]*[=:][ \t]*
+//
+// and is read backwards from its "=" or ":", because that expression would be tried at every letter.
+func listPairs(text string) (pairs []pair) {
+	for done := 0; ; {
+		n := strings.IndexAny(text[done:], "=:")
+		if n < 0 {
+			return pairs
+		}
+		sign := done + n
+		quoted := strings.TrimRight(text[done:sign], " \t")
+		head := quoted
+		if strings.HasSuffix(head, `"`) || strings.HasSuffix(head, "'") {
+			head = head[:len(head)-1]
+		}
+		head = strings.TrimRight(head, `\`)
+		start := len(head)
+		for i := start - 1; i >= 0 && (isAlphanumeric(head[i]) || strings.IndexByte("_.%[]-", head[i]) >= 0); i-- {
+			if head[i] == '_' || unicode.IsLetter(rune(head[i])) {
+				start = i
+			}
+		}
+		valueStart := len(text) - len(strings.TrimLeft(text[sign+1:], " \t"))
+		if start < len(head) {
+			pairs = append(pairs, pair{head[start:], done + start, valueStart, text[sign] == '=', head != quoted, valueStart > sign+1})
+		}
+		done = valueStart
+	}
+}
+
 // hasSecretName reports whether text has a pair with the name of a secret, as JSON in an encoded parameter may.
 func hasSecretName(text string) bool {
-	return slices.ContainsFunc(pairStart().FindAllStringSubmatch(text, -1), func(pair []string) bool {
-		return classifyName(pair[1]) >= likely && pair[2]+pair[3] != ":"
-	})
+	return slices.ContainsFunc(listPairs(text), func(p pair) bool { return classifyName(p.name) >= likely && (p.isEquals || p.isQuotedName) })
 }
 
 // findPairs judges the values in name=value and name:value, as in queries, forms, connection strings, XML attributes,
@@ -164,40 +213,40 @@ func hasSecretName(text string) bool {
 func (f *finder) findPairs() {
 	judged, checked := 0, 0 // the ends of the last values with a secret and with a harmless name
 	isFrame := strings.Contains(f.bare, "\n")
-	for _, at := range pairStart().FindAllStringSubmatchIndex(f.bare, -1) {
-		name, before, start := f.bare[at[2]:at[3]], f.bare[:at[0]], at[1]
+	for _, p := range listPairs(f.bare) {
+		name, before, start := p.name, f.bare[:p.start], p.valueStart
 		of, rest := classifyName(name), f.bare[start:]
-		isEquals, isQuotedName, isSpaced := f.bare[at[6]] == '=', at[5] > at[4], start > at[7]
-		if at[0] < judged || rest == "" || rest[0] == '=' || rest[0] == '&' || strings.Contains(name, ".") && expression().MatchString(name) {
+		if p.start < judged || rest == "" || rest[0] == '=' || rest[0] == '&' || strings.Contains(name, ".") && expression.isIn(name) {
 			continue
 		}
-		switch quote := openingQuote().FindString(rest); {
-		case of == harmless:
-			if isEquals && start >= checked {
+		if of == harmless {
+			if p.isEquals && start >= checked {
 				checked = f.findEnd(start, parameterEnd())
 				f.judgeValue(start, checked, of, true)
 			}
 			continue
+		}
+		switch quote := openingQuote().FindString(rest); {
 		case quote != "":
 			start += len(quote)
 			judged = f.findQuote(start, quote)
-		case isEquals && (strings.HasSuffix(before, "&") || strings.HasSuffix(before, "?")):
+		case p.isEquals && (strings.HasSuffix(before, "&") || strings.HasSuffix(before, "?")):
 			judged = f.findEnd(start, formValueEnd())
-		case isEquals && rest[0] == '{': // ODBC
+		case p.isEquals && rest[0] == '{': // ODBC
 			start++
 			judged = f.findQuote(start, "}")
-		case isEquals:
+		case p.isEquals:
 			judged = f.findEnd(start, settingEnd())
-		case (before == "" || strings.HasSuffix(before, "\n")) && (isFrame || isSpaced):
+		case (before == "" || strings.HasSuffix(before, "\n")) && (isFrame || p.isSpaced):
 			judged = f.findEnd(start, lineEnd())
-		case !isQuotedName && !isSpaced: // a name such as the Redis key auth:events
+		case !p.isQuotedName && !p.isSpaced: // a name such as the Redis key auth:events
 			continue
 		case strings.ContainsAny(rest[:1], "{[$") || strings.HasSuffix(before, "$"): // an object, a list, or a variable of GraphQL
 			continue
 		default: // a number, or a variable of an expression
 			judged, of = f.findEnd(start, memberEnd()), min(of, likely)
 		}
-		f.judgeValue(start, judged, of, isEquals)
+		f.judgeValue(start, judged, of, p.isEquals)
 	}
 }
 
@@ -223,14 +272,14 @@ func (f *finder) findQuote(start int, quote string) int {
 
 var (
 	// startTag matches the start tag of an XML element with the name in group 1, and the following space.
-	startTag = compileLazily(`<([A-Za-z_][\w:.-]*)(\s[^<>]*[^<>/])?\s*>\s*`)
+	startTag = newSearch(`<([A-Za-z_][\w:.-]*)(\s[^<>]*[^<>/])?\s*>\s*`, "<")
 	endTag   = compileLazily(`\s*</`)
 )
 
 // findElements judges the text of XML elements. The children of an element are judged by their own names.
 func (f *finder) findElements() {
 	judged := 0
-	for _, at := range startTag().FindAllStringSubmatchIndex(f.bare, -1) {
+	for _, at := range startTag.findAll(f.bare) {
 		of, content := classifyName(f.bare[at[2]:at[3]]), f.bare[at[1]:]
 		if at[0] >= judged && of != harmless && (!strings.HasPrefix(content, "<") || strings.HasPrefix(content, "<![CDATA[")) {
 			judged = f.findEnd(at[1], endTag())
@@ -239,14 +288,24 @@ func (f *finder) findElements() {
 	}
 }
 
-// urlParts matches a URL up to its query, with the user (group 1), the password (2 or 3) and the path (4). Group 3 is a
-// password with an unescaped "/", "?" or "#", which a port can't be taken for.
-var urlParts = compileLazily(`://(?:([^\s/?#@:\[]*)(?::([^\s/?#]*)|:(\d*[^\s\d/?#;][^\s@]{0,200}))?@)?[^\s/?#;"'<>]*([^\s?#;"'<>\\]*)`)
+const hostAndPath = `[^\s/?#;"'<>]*([^\s?#;"'<>\\]*)`
+
+var (
+	// urlWithUser matches a URL up to its query, with the user (group 1), the password (2 or 3) and the path (4). Group 3
+	// is a password with an unescaped "/", "?" or "#", which a port can't be taken for.
+	urlWithUser = newSearch(`://(?:([^\s/?#@:\[]*)(?::([^\s/?#]*)|:(\d*[^\s\d/?#;][^\s@]{0,200}))?@)?`+hostAndPath, "://")
+	// urlWithoutUser is a faster urlWithUser for a text without "@". Its first three groups never match.
+	urlWithoutUser = newSearch(`://(?:(@)(@)(@))?`+hostAndPath, "://")
+)
 
 // findInURLs judges the credentials and path segments of URLs. It returns the text without them and without the hosts.
 func (f *finder) findInURLs() (rest []byte) {
 	rest = []byte(f.text)
-	for _, at := range urlParts().FindAllStringSubmatchIndex(f.bare, -1) {
+	urlParts := urlWithoutUser
+	if strings.Contains(f.bare, "@") {
+		urlParts = urlWithUser
+	}
+	for _, at := range urlParts.findAll(f.bare) {
 		if at[2] >= 0 {
 			f.judgeValue(at[2], at[3], harmless, true)
 		}
@@ -268,7 +327,6 @@ func (f *finder) findInURLs() (rest []byte) {
 }
 
 var (
-	keyRun         = compileLazily(`[\w+/-]{8,}`)
 	keyWithPadding = compileLazily(`^[\w+/=-]+`)
 	// alternating matches letters and digits that alternate more often than in words such as sha256sum and 27DEC24.
 	alternating = compileLazily(`[A-Za-z]\d+[A-Za-z]+\d|\d[A-Za-z]+\d+[A-Za-z]`)
@@ -276,12 +334,16 @@ var (
 
 // findKeys records the words of text that look like keys, whatever their names.
 func (f *finder) findKeys(text []byte) {
-	end := 0
-	for _, at := range keyRun().FindAllIndex(text, -1) {
-		word := f.text[at[0]:at[1]]
-		if at[0] >= end && strings.ContainsFunc(word, unicode.IsDigit) && !isPlain(word) && (Text(word) != word || alternating().MatchString(word)) {
-			end = at[0] + len(keyWithPadding().FindString(f.text[at[0]:]))
-			f.spans = append(f.spans, span{at[0], end})
+	isKeyByte := func(c byte) bool { return isAlphanumeric(c) || c == '_' || c == '+' || c == '/' || c == '-' }
+	for start, end, masked := 0, 0, 0; start < len(text); start = end + 1 {
+		for end = start; end < len(text) && isKeyByte(text[end]); {
+			end++
+		}
+		word := f.text[start:end]
+		if len(word) >= 8 && start >= masked && strings.ContainsFunc(word, unicode.IsDigit) && !isPlain(word) &&
+			(Text(word) != word || alternating().MatchString(word)) {
+			masked = start + len(keyWithPadding().FindString(f.text[start:]))
+			f.spans = append(f.spans, span{start, masked})
 		}
 	}
 }

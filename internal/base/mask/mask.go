@@ -7,6 +7,7 @@ package mask
 import (
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"unicode"
@@ -75,4 +76,28 @@ func File(path string) string {
 // compileLazily compiles a pattern on first use, which keeps the cost out of every program's start-up.
 func compileLazily(pattern string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
+}
+
+// search is a pattern with signs, one of which each match contains. Most texts have none, and looking for them costs a
+// small part of a search with the pattern.
+type search struct {
+	pattern func() *regexp.Regexp
+	signs   []string
+}
+
+func newSearch(pattern string, signs ...string) search { return search{compileLazily(pattern), signs} }
+
+func (s search) hasSign(text string) bool {
+	return slices.ContainsFunc(s.signs, func(sign string) bool { return strings.Contains(text, sign) })
+}
+
+// isIn reports whether text has a match.
+func (s search) isIn(text string) bool { return s.hasSign(text) && s.pattern().MatchString(text) }
+
+// findAll returns the positions of all matches in text, and of their groups.
+func (s search) findAll(text string) [][]int {
+	if !s.hasSign(text) {
+		return nil
+	}
+	return s.pattern().FindAllStringSubmatchIndex(text, -1)
 }

@@ -65,6 +65,7 @@ func classifyName(name string) secrecy {
 // capital, as in userPass.
 func splitName(name string) []string {
 	var spaced strings.Builder
+	spaced.Grow(len(name))
 	afterLower := false
 	for _, r := range name {
 		if afterLower && unicode.IsUpper(r) {

@@ -27,6 +27,23 @@ func Spec(spec []byte) (masked json.RawMessage, fields []string, err error) {
 	return m.maskJSON(spec, &place{}), m.fields, nil
 }
 
+// Parts returns a function that masks the value spec[from:to] as Spec would, for a caller that shows only a few values.
+// spec is a result of Normalize.
+func Parts(spec []byte) func(from, to int) []byte {
+	places := map[int]*place{}
+	rewriteJSON(spec, &place{}, func(at *place, value []byte) []byte {
+		if places[at.offset] = at; value[0] == '"' {
+			at.noteLabel(decodeString(value))
+		}
+		return nil
+	})
+	return func(from, to int) []byte {
+		at := *places[from]
+		at.label = harmless // as it was before its own parts were read
+		return new(masker).maskJSON(spec[from:to], &at)
+	}
+}
+
 // Named returns valid JSON with only those values masked that their names or places declare to be secrets, as in
 // ?token=abc. A value that merely looks like a key stays, because it may be the id of a room.
 func Named(doc []byte) []byte {

@@ -15,6 +15,7 @@ type place struct {
 	parent  *place
 	name    string // of the member; empty for an element of a list
 	index   int    // in the list
+	offset  int    // of the value in the document
 	secrecy secrecy
 	label   secrecy // of the next value inside this one, as in {"name": "password", "value": …} and ["--password", …]
 }
@@ -76,7 +77,7 @@ func rewriteJSON(doc []byte, root *place, rewrite func(at *place, value []byte) 
 	copied := 0 // out stands for doc[:copied]
 	var walk func(at *place, start int) (end int)
 	walk = func(at *place, start int) (end int) {
-		switch doc[start] {
+		switch at.offset = start; doc[start] {
 		case '"':
 			end = scan.AfterText(doc, start+1)
 		case '{', '[':

@@ -3,10 +3,13 @@ package specfile
 import (
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/kinds"
@@ -22,6 +25,15 @@ func TestDifference(t *testing.T) {
 	}
 	if got := Difference("websocket", []byte(was), []byte(is)); !slices.Equal(got, want) {
 		t.Errorf("the difference is\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+}
+
+// A value whose name is in another, unchanged value is masked too.
+func TestDifferenceMasksLabelledValues(t *testing.T) {
+	const spec = `{"name":"password","value":"%s","args":["--token","%[1]s"]}`
+	want := []string{`~ args[1]: "xxxxx" (the change is masked)`, `~ value: "xxxxx" (the change is masked)`}
+	if got := Difference("custom", fmt.Appendf(nil, spec, "horse"), fmt.Appendf(nil, spec, "battery")); !slices.Equal(got, want) {
+		t.Errorf("got %q; want %q", got, want)
 	}
 }
 
@@ -58,8 +70,53 @@ func TestMessageFieldsAreComplete(t *testing.T) {
 			text := fmt.Sprint(field)
 			if strings.Contains(text, "map[type:object]") && !strings.Contains(text, "properties:") &&
 				!control.IsVerbatim(kind, path) && !control.IsVerbatim(kind, path+".name") {
-				t.Errorf("messageField lacks %s of %s", path, kind)
+				t.Errorf("isMessageField lacks %s of %s", path, kind)
 			}
 		})
+	}
+}
+
+// An export reads back as the same spec, whether or not Export has tried that itself.
+func TestExportReadsBack(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	pieces := strings.Fields(`a é 😀 1 .5 e3 no ~ null : - ? # ! & * | > ' % @ , [ ] { } ${ << \n \t \r \" \\ \u0000 \u2028 \/ \u0026 \u00e9 \u0078xxxx`)
+	pieces = append(pieces, " ", " ", "\u2029", "\u0085", "\ufeff", "\x7f")
+	for range 3000 {
+		var text string
+		for range random.IntN(5) {
+			text += pieces[random.IntN(len(pieces))]
+		}
+		spec := fmt.Appendf(nil, `{"url": "wss://a.example/", "subscribe": ["%s", {"b": [1.50, 1E400, {}], "a": "%[1]s"}]}`, text)
+		key := cluster.Key{Kind: []string{"websocket", "custom"}[random.IntN(2)], ID: "a"}
+		exported, _, err := Export(key, spec)
+		back, _ := readDocuments(exported, true)
+		if err != nil || len(back) != 1 {
+			t.Fatalf("%s is exported as\n%s(%v); want one document", spec, exported, err)
+		}
+		gotKey, got, _ := unwrapDocument(back[0])
+		if gotKey != key || !control.IsSameSpec(key.Kind, spec, got.JSON, nil) || mask.Find(got.JSON) != mask.Find(spec) {
+			t.Fatalf("%s %s comes back as %s %s", key, spec, gotKey, got.JSON)
+		}
+	}
+}
+
+const benchmarkSpec = `{"url":"wss://feed.example.com/ws/v%d?account=1234","subscribe":[{"op":"subscribe","args":["trades.BTC-USD","book"]}],` +
+	`"filter":"data.type == \"trade\"","auth":{"type":"bearer","token":"hunter%[1]d"}}`
+
+func BenchmarkExport(b *testing.B) {
+	spec := fmt.Appendf(nil, benchmarkSpec, 1)
+	b.ReportAllocs()
+	for b.Loop() {
+		if _, _, err := Export(cluster.Key{Kind: "websocket", ID: "a"}, spec); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
+
+func BenchmarkDifference(b *testing.B) {
+	was, is := fmt.Appendf(nil, benchmarkSpec, 1), fmt.Appendf(nil, benchmarkSpec, 2)
+	b.ReportAllocs()
+	for b.Loop() {
+		Difference("websocket", was, is)
 	}
 }

@@ -57,20 +57,12 @@ type documentPart struct {
 
 // Parts returns the members or elements of d in order, including duplicates. Scalars and invalid JSON have none.
 func (d document) Parts() (parts []documentPart) {
-	if start := bytes.TrimSpace(d.JSON); !scan.Valid(d.JSON) || start[0] != '{' && start[0] != '[' {
+	if !scan.Valid(d.JSON) {
 		return nil
 	}
-	dec := json.NewDecoder(bytes.NewReader(d.JSON))
-	_, _ = dec.Token() // the opening bracket
-	for dec.More() {
-		part := documentPart{source: d.source, positions: d.positions}
-		if d.IsObject() {
-			name, _ := dec.Token() // the JSON is valid
-			part.Name, _ = name.(string)
-		}
-		_ = dec.Decode(&part.JSON) // the JSON is valid
-		part.offset = d.offset + int(dec.InputOffset()) - len(part.JSON)
-		parts = append(parts, part)
+	for part := range scan.Parts(d.JSON, scan.AfterSpace(d.JSON, 0)) {
+		value := document{d.JSON[part.From:part.To:part.To], d.offset + part.From, d.source, d.positions}
+		parts = append(parts, documentPart{string(part.Name), value})
 	}
 	return parts
 }
@@ -108,4 +100,14 @@ func splitJSON(file []byte) (all []document) {
 			return append(all, document{JSON: file[end:], offset: end, source: file})
 		}
 	}
+}
+
+// compact returns valid JSON without white space.
+func compact(value []byte) []byte {
+	if scan.IsCompact(value) {
+		return value
+	}
+	out := bytes.NewBuffer(make([]byte, 0, len(value)))
+	_ = json.Compact(out, value) // it is valid
+	return out.Bytes()
 }

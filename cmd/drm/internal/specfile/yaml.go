@@ -156,9 +156,10 @@ func (w *jsonWriter) writeObject(n *yaml.Node) error {
 			w.WriteByte(',')
 		}
 		seen[name.Value] = name.Line
-		if err := errors.Join(w.beginNode(name), w.writeText(name.Value)); err != nil {
+		if err := w.beginNode(name); err != nil {
 			return err
 		}
+		w.writeText(name.Value)
 		w.WriteByte(':')
 		if err := w.writeNode(n.Content[i+1]); err != nil {
 			return err
@@ -188,17 +189,18 @@ func (w *jsonWriter) writeScalar(n *yaml.Node) error {
 		}
 		w.WriteString(n.Value)
 	case "!!str", "!!timestamp":
-		return w.writeText(n.Value)
+		w.writeText(n.Value)
 	default:
 		return fmt.Errorf("yaml: line %d: unknown tag %s", n.Line, tag)
 	}
 	return nil
 }
 
-func (w *jsonWriter) writeText(s string) error {
-	err := scan.NewEncoder(w).Encode(s)
-	w.Truncate(w.Len() - 1) // remove the encoder's newline
-	return err
+func (w *jsonWriter) writeText(s string) { w.Write(scan.AppendText(w.AvailableBuffer(), s)) }
+
+// isUsuallyEscaped reports whether a JSON string has exactly the escapes that writeText gives it.
+func isUsuallyEscaped(literal []byte) bool {
+	return bytes.Equal(literal, scan.AppendText(make([]byte, 0, 128), string(scan.Unquote(literal))))
 }
 
 // convertToYAML converts valid JSON to YAML from which readDocuments returns the same bytes, apart from white space and
@@ -208,7 +210,7 @@ func convertToYAML(value []byte, exact bool) ([]byte, error) {
 	var out bytes.Buffer
 	enc := yaml.NewEncoder(&out)
 	enc.SetIndent(2)
-	err := errors.Join(enc.Encode(toNode(document{JSON: bytes.TrimSpace(value)}, 0, exact)), enc.Close())
+	err := errors.Join(enc.Encode(toNode(bytes.TrimSpace(value), 0, exact)), enc.Close())
 	return []byte(text.EscapeControls(out.String(), '\n')), err
 }
 
@@ -218,50 +220,45 @@ func FormatYAML(value []byte) ([]byte, error) { return convertToYAML(value, fals
 // maxIndentedDepth is the depth from which objects and lists stay JSON. Indentation grows with the square of the depth.
 const maxIndentedDepth = 16
 
-// toNode converts d, which is at the given depth, to a YAML node. A value that would not survive the round trip is
+// toNode converts the JSON value at the given depth to a YAML node. A value that would not survive the round trip is
 // written as a string with jsonTag.
-func toNode(d document, depth int, exact bool) *yaml.Node {
-	n := &yaml.Node{Kind: yaml.ScalarNode, Value: string(d.JSON)}
-	if depth == maxIndentedDepth && bytes.ContainsAny(d.JSON[:1], "{[") {
-		var compact bytes.Buffer
-		_ = json.Compact(&compact, d.JSON) // the JSON is valid
-		n = stringNode(compact.String())
+func toNode(value []byte, depth int, exact bool) *yaml.Node {
+	var n *yaml.Node
+	switch first := value[0]; {
+	case first == '"' && (!exact || isUsuallyEscaped(value)):
+		return stringNode(string(scan.Unquote(value)))
+	case first == '"' || depth == maxIndentedDepth && (first == '{' || first == '['):
+		n = stringNode(string(compact(value)))
 		n.Tag = jsonTag
 		return n
-	}
-	switch d.JSON[0] {
-	case '{':
-		n.Kind = yaml.MappingNode
-	case '[':
-		n.Kind = yaml.SequenceNode
-	case '"':
-		var s string
-		var w jsonWriter
-		if json.Unmarshal(d.JSON, &s) == nil && w.writeText(s) == nil && (w.String() == n.Value || !exact) {
-			return stringNode(s)
-		}
-		n = stringNode(n.Value)
-		n.Tag = jsonTag
+	case first == '{':
+		n = &yaml.Node{Kind: yaml.MappingNode}
+	case first == '[':
+		n = &yaml.Node{Kind: yaml.SequenceNode}
 	default:
+		n = &yaml.Node{Kind: yaml.ScalarNode, Value: string(value)}
 		if n.ShortTag() == "!!str" { // a number beyond float64
 			n.Tag = jsonTag
 		}
 	}
-	for _, part := range d.Parts() {
+	for part := range scan.Parts(value, 0) {
 		if n.Kind == yaml.MappingNode {
-			n.Content = append(n.Content, stringNode(part.Name))
+			n.Content = append(n.Content, stringNode(string(part.Name)))
 		}
-		n.Content = append(n.Content, toNode(part.document, depth+1, exact))
+		n.Content = append(n.Content, toNode(value[part.From:part.To], depth+1, exact))
 	}
 	return n
 }
 
-// ambiguous matches strings that the encoder leaves unquoted although YAML 1.1 gives them another meaning.
-var ambiguous = regexp.MustCompile(`(?i)^(<<|=|y|n|yes|no|on|off|[\d:]+)$`)
+// isAmbiguous reports whether the encoder leaves s unquoted although YAML 1.1 gives it another meaning.
+func isAmbiguous(s string) bool {
+	return s != "" && strings.Trim(s, "0123456789:") == "" ||
+		slices.ContainsFunc([]string{"<<", "=", "y", "n", "yes", "no", "on", "off"}, func(word string) bool { return strings.EqualFold(s, word) })
+}
 
 func stringNode(s string) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: s}
-	if text.EscapeControls(s) != s || ambiguous.MatchString(s) {
+	if text.EscapeControls(s) != s || isAmbiguous(s) {
 		n.Style = yaml.DoubleQuotedStyle // the only style with escapes
 	}
 	return n

@@ -12,8 +12,9 @@ func FuzzYAMLRoundTrip(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, s string) {
 		var plain jsonWriter
+		plain.writeText(s)
 		escaped, err := json.Marshal(s)
-		if err != nil || plain.writeText(s) != nil || !utf8.ValidString(s) {
+		if err != nil || !utf8.ValidString(s) {
 			t.Skip()
 		}
 		want := "{" + plain.String() + ":[" + plain.String() + "," + string(escaped) + `,0.10,1E400,-0,null,true,{},[]]}`
