@@ -16,6 +16,7 @@ func FuzzLargeXML(f *testing.F) {
 		f.Add(doc)
 	}
 	f.Add(`<i><t>1</t><a:t>2</a:t><b:t>3</b:t><c xmlns:a="y"><a:t/><b:t/></c></i><i n="1"/><d><p>a<b c="d">e</b></d>`)
+	f.Add(`<i a='"\'>é&#x2028;&#9;</i>` + strings.Repeat("<n><n/>", 400) + strings.Repeat("</n>", 400))
 	padding := "<!--" + strings.Repeat(" ", lazy.MinSize) + "-->"
 	f.Fuzz(func(t *testing.T, content string) {
 		const start, end = `<r xmlns="x" xmlns:a="x" xmlns:b="y"><first n="1"/>`, `<last n="1"/></r>`

@@ -20,9 +20,8 @@ func TestAppendKeepsHTMLCharacters(t *testing.T) {
 
 // Append and AppendText agree with encoding/json.
 func FuzzAppend(f *testing.F) {
-	f.Add(`{"b": [1, 2.50, 1e21, 1e-7, -0.0, null, true, {}, []], "é<\u2028": "\b\f\n\u007f\u0000\"&", "a": "\u2029"}`)
 	f.Add(`{"b": [1, 2.50, 1e21, 1e-7, -0.0, null, true, {}, []], "é<": "\b\f\n\u007f\u0000\"&", "a": 1}`)
-	for _, text := range []string{"", "\xff", "01", "1e", "-", "NaN", "Inf"} {
+	for _, text := range []string{"", "\xff", "\u2028", "\u2029", "01", "1e", "-", "NaN", "Inf"} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
