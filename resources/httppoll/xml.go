@@ -50,7 +50,7 @@ type xmlRules struct {
 type xmlReader struct {
 	xmlRules
 	decoder    *xml.Decoder
-	unchecked  []byte            // the decoder's text, unless it has been read before
+	doc        []byte            // the decoder's input
 	namespaces map[string]string // by prefix
 	format     *lazy.Format      // nil if all elements are to stay parsed
 	encoded    []byte            // a buffer for addChild
@@ -73,7 +73,7 @@ func readXML(doc []byte, rules xmlRules) (any, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read XML: %w", err)
 	}
-	r := xmlReader{xmlRules: rules, decoder: newXMLDecoder(doc), unchecked: doc, namespaces: map[string]string{}}
+	r := xmlReader{xmlRules: rules, decoder: newXMLDecoder(doc), doc: doc, namespaces: map[string]string{}}
 	if len(doc) >= lazy.MinSize {
 		r.format = newChildFormat(len(doc), rules.maxBody)
 	}
@@ -116,7 +116,7 @@ func (r *xmlReader) nextToken() (xml.Token, error) {
 		r.unread = nil
 		return token, nil
 	}
-	if r.unchecked != nil && hasTooManyAttributes(r.unchecked[r.decoder.InputOffset():]) {
+	if hasTooManyAttributes(r.doc[r.decoder.InputOffset():]) {
 		return nil, r.syntaxError("an element has more than %d attributes", maxAttributes)
 	}
 	return r.decoder.RawToken()
