@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -42,7 +41,8 @@ type Resource struct {
 	health *stall.Health
 
 	runState  *state.Page
-	stateLock chan struct{} // a semaphore that guards runState
+	stateLock chan struct{} // a semaphore that guards runState and isSettled
+	isSettled bool          // this run has looked for a prune to settle; see readOwnValue
 }
 
 // Err returns ErrFenced once this process may no longer act for the resource, and nil before. It checks the clock, so
@@ -151,9 +151,9 @@ func (r *Resource) Load(ctx context.Context, name string, into any) error {
 	if r.held == nil {
 		return fmt.Errorf("load: %w", r.Err())
 	}
-	found, err := r.loadValues(ctx)
-	if i := slices.IndexFunc(found, func(record state.Record) bool { return record.Name == control.SavedDir+name }); i >= 0 {
-		err = decodeValue(found[i].Value, into)
+	found, err := r.loadValue(ctx, name)
+	if found.Rev != 0 {
+		err = decodeValue(found.Value, into)
 	}
 	if errors.Is(err, state.ErrFenced) {
 		err = ErrFenced
@@ -164,25 +164,25 @@ func (r *Resource) Load(ctx context.Context, name string, into any) error {
 	return nil
 }
 
-// loadValues calls readOwnValues with the lock on r.runState. That may write, which ctx must not interrupt, so
-// loadValues stops waiting for it when ctx ends.
-func (r *Resource) loadValues(ctx context.Context) (found []state.Record, err error) {
+// loadValue calls readOwnValue with the lock on r.runState. That may write, which ctx must not interrupt, so
+// loadValue stops waiting for it when ctx ends.
+func (r *Resource) loadValue(ctx context.Context, name string) (state.Record, error) {
 	if err := r.lockState(ctx); err != nil {
-		return nil, err
+		return state.Record{}, err
 	}
-	var own []state.Record
+	var own state.Record
 	read := make(chan error, 1)
 	go func() {
 		defer r.unlockState()
 		var err error
-		own, err = r.readOwnValues(ctx)
+		own, err = r.readOwnValue(ctx, name)
 		read <- err
 	}()
 	select {
 	case err := <-read:
 		return own, err
 	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+		return state.Record{}, context.Cause(ctx)
 	}
 }
 

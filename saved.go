@@ -22,27 +22,37 @@ func (r *Resource) listSaved(ctx context.Context) ([]state.Record, error) {
 	return slices.DeleteFunc(found, func(record state.Record) bool { return !strings.HasPrefix(record.Name, control.SavedDir) }), err
 }
 
-// readOwnValues returns the values that belong to the resource.
-func (r *Resource) readOwnValues(ctx context.Context) ([]state.Record, error) {
-	found, err := r.listSaved(ctx)
-	if err != nil || !slices.ContainsFunc(found, func(record state.Record) bool { return record.Rev < r.claim.SpecRev }) {
-		return found, err
+// readOwnValue returns the value that the resource has saved under a name. Its Rev is 0 if there is none. The first call
+// of a run also ends the grace period of a prune.
+func (r *Resource) readOwnValue(ctx context.Context, name string) (state.Record, error) {
+	record, err := r.runState.Read(ctx, control.SavedDir+name)
+	isOlder := record.Rev != 0 && record.Rev < r.claim.SpecRev
+	if err != nil || r.isSettled && !isOlder {
+		return record, err
 	}
 	origin, err := r.node.Control().ReadOrigin(ctx, r.claim.Key)
-	if err != nil {
-		return nil, err
+	if err != nil && (isOlder || !errors.Is(err, cluster.ErrRefused)) { // only an older value needs the permission
+		return state.Record{}, err
 	}
-	if origin.Pruned != 0 && origin.Pruned < origin.Created && origin.Created <= r.claim.SpecRev {
-		if err := r.settlePrune(found, origin); err != nil && !errors.Is(err, cluster.ErrRefused) { // etcd may be full
-			return nil, err
+	if !r.isSettled && origin.Pruned != 0 && origin.Pruned < origin.Created && origin.Created <= r.claim.SpecRev {
+		if err := r.settlePrune(ctx, origin); err != nil && !errors.Is(err, cluster.ErrRefused) { // etcd may be full
+			return state.Record{}, err
 		}
 	}
-	return slices.DeleteFunc(found, func(record state.Record) bool { return record.Rev < origin.OwnFrom }), nil
+	r.isSettled = true
+	if isOlder && record.Rev < origin.OwnFrom {
+		return state.Record{}, nil
+	}
+	return record, nil
 }
 
 // settlePrune ends the grace period of a resource that was pruned and put again. It saves the older values anew if they
 // are its own, so that they outlast an edit, and otherwise deletes them.
-func (r *Resource) settlePrune(found []state.Record, origin control.Origin) error {
+func (r *Resource) settlePrune(ctx context.Context, origin control.Origin) error {
+	found, err := r.listSaved(ctx)
+	if err != nil {
+		return err
+	}
 	for _, record := range found {
 		if record.Rev >= origin.Created {
 			continue

@@ -88,6 +88,18 @@ func (p *Page) Load(ctx context.Context) ([]Record, error) {
 	return found, nil
 }
 
+// Read returns one stored record. Its Rev is 0 if there is none.
+func (p *Page) Read(ctx context.Context, name string) (Record, error) {
+	found, err := p.book.read(ctx, cluster.StatePath(p.key, name))
+	if err != nil {
+		return Record{}, fmt.Errorf("load state of %s: %w", p.key, err)
+	}
+	if r := found[0]; !r.Deleted {
+		return Record{Name: name, Value: r.Value, Rev: r.Rev, Created: r.Created}, nil
+	}
+	return Record{}, nil
+}
+
 // Load returns the stored records of any resource, ordered by name. It needs no claim, and is linearizable.
 func Load(ctx context.Context, store *lease.Store, k cluster.Key) ([]Record, error) {
 	found, _, err := loadRecords(ctx, store, k)

@@ -4,7 +4,7 @@ package mutants
 var libraryMutants = []mutant{
 	{
 		rule: "A removed resource's saved values are forgotten.", broken: "Load returns the value saved before the removal",
-		edits: []edit{{"./saved.go", "{ return record.Rev < origin.OwnFrom }", "{ return false }"}},
+		edits: []edit{{"./saved.go", "if isOlder && record.Rev < origin.OwnFrom {", "if false {"}},
 		in:    "drmtest", test: "TestPrunedValuesReturnOnlyWithTheSameSpec", output: `want to load`,
 	},
 	{

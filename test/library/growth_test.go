@@ -1,0 +1,55 @@
+package library_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+)
+
+// sentBytes returns how many bytes e has sent to its clients.
+func sentBytes(t *testing.T, e *etcdtest.Server) int {
+	t.Helper()
+	response, err := http.Get("http://" + strings.TrimPrefix(e.Endpoint, "http://") + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	page, _ := io.ReadAll(response.Body) // a short page lacks the metric
+	match := regexp.MustCompile(`\netcd_network_client_grpc_sent_bytes_total (.*)`).FindSubmatch(page)
+	if match == nil {
+		t.Fatal("etcd doesn't say how many bytes it has sent")
+	}
+	sent, _ := strconv.ParseFloat(string(match[1]), 64) // etcd writes a number
+	return int(sent)
+}
+
+func TestLoadReadsOnlyItsValue(t *testing.T) {
+	t.Parallel()
+	const size = 100_000
+	e := etcdtest.Start(t)
+	before, done := sentBytes(t, e), make(chan error, 1)
+	runNode(t, drm.Options{Endpoints: e.Endpoints()}, func(n *drm.Node) {
+		n.Singleton("x", func(ctx context.Context, r *drm.Resource) error {
+			small, absent := 0, 0
+			err := errors.Join(r.Save(ctx, "small-and-large", make([]byte, size)), r.Save(ctx, "small", 7),
+				r.Load(ctx, "small", &small), r.Load(ctx, "absent", &absent))
+			if err == nil && (small != 7 || absent != 0) {
+				err = fmt.Errorf("loaded %d and %d, want 7 and 0", small, absent)
+			}
+			done <- err
+			return holdUntilDone(ctx, r)
+		})
+	})
+	if err, sent := <-done, sentBytes(t, e)-before; err != nil || sent >= size {
+		t.Errorf("etcd sent %d bytes, want less than the %d of the value that wasn't loaded; error: %v", sent, size, err)
+	}
+}
