@@ -1,6 +1,9 @@
 package cluster
 
 import (
+	"fmt"
+	"maps"
+	"slices"
 	"testing"
 	"time"
 )
@@ -67,6 +70,54 @@ func TestBalanceTakesTheLongestHeld(t *testing.T) {
 	}
 	if moves := v2.planMoves(now.Add(moveCooldown), 0, alwaysMovable); len(moves) != 4 {
 		t.Errorf("%d resources move after the cooldown, want 4", len(moves))
+	}
+}
+
+// A node has claimed one kind after another. However few moves it may make at a time, it gives a third of each kind to
+// either peer, the longest held first, and a dry run names the same resources.
+func TestBalanceTakesAFairSampleOfTheKinds(t *testing.T) {
+	for _, atOnce := range []int{1, 1000} {
+		w, v, now := newLopsidedView(t, 0)
+		sizes := map[string]int{"webhook": 90, "websocket": 30, "sse": 6}
+		for kind, n := range sizes {
+			for i := range n {
+				k := Key{kind, fmt.Sprint(i)}
+				w.put(ResourcePath(k), spec(1), 0)
+				w.claim("a", k)
+			}
+		}
+		for _, id := range []string{"a", "b", "c"} {
+			w.change(id, func(n *Node) { n.Kinds = slices.Sorted(maps.Keys(sizes)) })
+		}
+		w.deliverLog(v, w.rev, 1, now)
+		now = now.Add(time.Minute)
+		v.replan(now)
+		listed := newView("")
+		w.listTo(listed, 1000, now)
+		listed.replan(now)
+		predicted := map[Key]bool{}
+		for _, m := range (&Snapshot{view: listed, now: now.Add(time.Minute)}).Balance().Moves {
+			predicted[m.Key] = true
+		}
+		moved := map[string]int{}
+		for range 200 {
+			now = now.Add(time.Second)
+			for _, p := range v.members {
+				p.Intake.Quota = p.onIntake + atOnce
+			}
+			for _, m := range v.planMoves(now, 0, alwaysMovable) {
+				k := m.slot.key
+				if k.ID != fmt.Sprint(moved[k.Kind]) || !predicted[k] {
+					t.Errorf("%s moves after %d of its kind; predicted: %v", k, moved[k.Kind], predicted[k])
+				}
+				moved[k.Kind]++
+				w.commit(w.claimRecord(m.to.id, k))
+			}
+			w.deliverLog(v, w.rev, 1, now)
+		}
+		if want := map[string]int{"webhook": 60, "websocket": 20, "sse": 4}; !maps.Equal(moved, want) {
+			t.Errorf("with a credit of %d, %v have moved, want %v", atOnce, moved, want)
+		}
 	}
 }
 

@@ -100,6 +100,7 @@
 //	plan.go       target selection and quotas; pure functions, without a clock or I/O
 //	bid.go        when to replan and to bid
 //	move.go       rebalancing and the queue of hand-offs
+//	moveorder.go  which resources rebalancing moves first
 //	crashloop.go  the wait before rebalancing to a node in a crash loop
 //	hold.go       the state machine of one claim
 //	check.go      spec validation outside the loop

@@ -581,7 +581,7 @@ func (v *view) forgetTerm(p *peer) {
 // updatePeerSlots updates all slots that p holds or is the target of, after a change in what p may hold. It uses an
 // order on which all nodes agree.
 func (v *view) updatePeerSlots(p *peer, st foldContext) {
-	v.balance.membersChangedAt = st.now
+	v.balance.membersChangedAt, v.balance.order = st.now, nil
 	accepted := p.zone != nil
 	v.updateMembers()
 	if p.acceptsWork() && !accepted {

@@ -3,8 +3,6 @@ package cluster
 import (
 	"bytes"
 	"cmp"
-	"container/heap"
-	"iter"
 	"maps"
 	"math"
 	"slices"
@@ -44,6 +42,7 @@ type balanceState struct {
 	exactUntil       Instant // until this time, even a small imbalance is corrected
 	nodeLosses       []Instant
 	crashes          crashloop.Counter
+	order            []*slot           // what inMovingOrder has left of the current rebalancing's order; nil: it sorts anew
 	moving           map[*slot]*peer   // targets of this node's moves that the watch has not confirmed yet
 	movedAt          map[*slot]Instant // resources that another node moved here, and when
 	excluded         map[*slot][]*peer // for resources held here, the nodes that can't run them
@@ -97,6 +96,9 @@ func (v *view) planMoves(now Instant, inflight int, canMove func(*slot) bool) (m
 		}
 	}
 	flows := v.balanceFlows(me, now)
+	if len(flows) == 0 {
+		v.balance.order = nil
+	}
 	if now < v.balance.nextScanAt || !slices.ContainsFunc(flows, func(f flow) bool { return v.credit(f.to) > 0 }) {
 		return nil
 	}
@@ -443,83 +445,6 @@ func flowFor(s *slot, flows []flow, credit map[*peer]int, cooling bool, excluded
 		}
 	}
 	return chosen
-}
-
-// inMovingOrder yields the resources of me in the order in which they should be moved.
-//
-// Guests, the resources that have an origin, come first: those that can return to their origin, and then the others,
-// which settle after their second move. So a rolling restart moves no resource more than twice.
-//
-// The rest follow by descending weight, and then longest held first, so that recently moved resources stay. With equal
-// weights that is already the order of peer.held. Sorting 100,000 resources takes longer than moving a few hundred, so
-// a heap is used, and nextScanAt limits building it to a quarter of the time.
-func (v *view) inMovingOrder(me *peer, flows []flow, now Instant) iter.Seq[*slot] {
-	if me.guests > 0 {
-		v.balance.nextScanAt = now.Add(4 * planCost * time.Duration(me.held.n))
-		return func(yield func(*slot) bool) {
-			for _, s := range guestSlots(me, flows) {
-				if !yield(s) {
-					return
-				}
-			}
-			v.heaviestHeld(me, now)(yield)
-		}
-	}
-	return v.heaviestHeld(me, now)
-}
-
-// guestSlots returns the resources of me that have an origin, starting with those whose origin is the target of a flow.
-func guestSlots(me *peer, flows []flow) []*slot {
-	var back, other []*slot
-	for s := range me.held.all() {
-		switch {
-		case s.origin == 0:
-		case slices.ContainsFunc(flows, func(f flow) bool { return s.cameFrom(f.to) }):
-			back = append(back, s)
-		default:
-			other = append(other, s)
-		}
-	}
-	return append(back, other...)
-}
-
-// heaviestHeld yields the resources of me by descending weight, and then longest held first.
-func (v *view) heaviestHeld(me *peer, now Instant) iter.Seq[*slot] {
-	if len(v.weights) <= 1 && me.id == v.self {
-		return me.held.all()
-	}
-	v.balance.nextScanAt = now.Add(4 * planCost * time.Duration(me.held.n))
-	own := make(slotHeap, 0, me.held.n)
-	for s := range me.held.all() {
-		own = append(own, s)
-	}
-	heap.Init(&own)
-	return func(yield func(*slot) bool) {
-		for len(own) > 0 && yield(heap.Pop(&own).(*slot)) {
-		}
-	}
-}
-
-// slotHeap is a heap of slots, ordered by descending weight and then by the age of the claim.
-type slotHeap []*slot
-
-func (h slotHeap) Len() int { return len(h) }
-
-func (h slotHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
-
-func (h slotHeap) Less(i, j int) bool {
-	return cmp.Or(cmp.Compare(h[j].weight, h[i].weight), cmp.Compare(h[i].claimRev, h[j].claimRev), h[i].key.Compare(h[j].key)) < 0
-}
-
-// Push implements heap.Interface.
-func (h *slotHeap) Push(x any) { *h = append(*h, x.(*slot)) }
-
-// Pop implements heap.Interface.
-func (h *slotHeap) Pop() any {
-	last := len(*h) - 1
-	s := (*h)[last]
-	*h = (*h)[:last]
-	return s
 }
 
 // credit returns how many claims this node may have in flight to p's current intake lease. That is an equal share,

@@ -294,6 +294,7 @@ func (s *Snapshot) Balance() Balance {
 		v.balance.exactUntil = 0 // the snapshot's own listing is no join
 		moves := v.pickMoves(p, v.balanceFlows(p, at), math.MaxInt, at, func(*peer) int { return math.MaxInt }, func(*slot) bool { return true })
 		clear(v.balance.moving) // pickMoves has recorded the moves as begun
+		v.balance.order = nil
 		for _, m := range moves {
 			weight := int64(m.slot.weight)
 			b.Moves = append(b.Moves, Move{Key: m.slot.key, Weight: weight, From: p.id, To: m.to.id, Why: moveReasons[m.cause]})

@@ -4,7 +4,7 @@ package mutants
 var planMutants = []mutant{
 	{
 		rule: "A resource that a leaving node handed off returns to it first.", broken: "the longest held goes first",
-		edits: []edit{{"move.go", "	if me.guests > 0 {", "	if false {"}},
+		edits: []edit{{"moveorder.go", "if isAwaited && ", "if false && isAwaited && "}, {"moveorder.go", "if of.isGuest {", "if false {"}},
 		test:  "TestRollingRestart", output: `has moved \d times`,
 	},
 	{
