@@ -16,8 +16,8 @@ var ErrLocked = cluster.ErrLocked
 // returned or panicked. It excludes other goroutines of this process too. Lock does not need [Node.Run].
 //
 // Callers get the lock in the order in which they queued. Lock waits until ctx ends, also through an etcd outage, and
-// then returns an error that matches the cause of ctx. If the holder is known, the error names it and also matches
-// [ErrLocked].
+// then returns an error that matches the cause of ctx. If the call was queued behind another, the error also matches
+// [ErrLocked], and names the holder if that is known.
 //
 // epoch increases from holder to holder: use it as a fencing token.
 //

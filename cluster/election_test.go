@@ -346,10 +346,10 @@ func TestLockNeedsBothLeasesWhileItMoves(t *testing.T) {
 		var w faultyStore
 		a := r.start("a", withFaultyLockStore(&w), func(cfg *cluster.LockerConfig) {
 			follow := cfg.Follow
-			cfg.Follow = func(ctx context.Context, below string, out chan<- cluster.Batch) error {
+			cfg.Follow = func(ctx context.Context, below string, after int64, out chan<- cluster.Batch) error {
 				briefly, cancel := context.WithTimeout(ctx, time.Second)
 				defer cancel()
-				err := follow(briefly, below, out)
+				err := follow(briefly, below, after, out)
 				<-ctx.Done() // a stalled watch
 				return err
 			}

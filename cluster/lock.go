@@ -18,13 +18,15 @@ import (
 // other lock. The leases belong to a term, which renews them, ends trust in them and reports their deadline to the
 // supervisor exactly as for claims.
 
-// LockerConfig configures a Locker. Node, Store, Follow and Clock are required.
+// LockerConfig configures a Locker. Node, Store, ReadPosition, Follow and Clock are required.
 type LockerConfig struct {
 	Node  string // shown as holder or waiter
 	Store Store
-	// Follow lists the keys whose paths begin with below and then delivers their changes, as Store.Follow does for the
-	// control range.
-	Follow func(ctx context.Context, below string, out chan<- Batch) error
+	// ReadPosition answers a query with a linearizable read. It fails by itself if the store doesn't respond.
+	ReadPosition func(context.Context, PositionQuery) (Position, error)
+	// Follow delivers the changes after a revision of the keys whose paths begin with below, as Store.Follow does for
+	// the control range. It lists the keys if it can't tell their changes.
+	Follow func(ctx context.Context, below string, after int64, out chan<- Batch) error
 
 	// Clock, TTL, Slack, StopBudget, Exit and OutliveNaps are as in Config.
 	Clock       func() Instant
@@ -105,7 +107,7 @@ func NewLocker(cfg LockerConfig) *Locker {
 
 // Lock waits for its turn at the lock name, calls f, releases the lock, and returns the error of f. A waiter that loses
 // its place, as in an outage of the store, queues again. Lock returns without calling f only when ctx ends, the Locker
-// is closed, or the store refuses the request. If ctx ends behind a known holder, the error also matches ErrLocked.
+// is closed, or the store refuses the request. If ctx ends behind another caller, the error also matches ErrLocked.
 //
 // held ends when the lock is lost, and its Err checks the clock, like that of Claim.Held. f must then return within the
 // stop budget, or the process is terminated. epoch is a fencing token that grows from holder to holder.
@@ -173,6 +175,12 @@ func (k *Locker) attempt(ctx context.Context, req lockRequest) (called bool, err
 		return false, err
 	}
 	held := newLockLeases(t, l)
+	var explained chan error // the holder is looked up during the release, so that their waits don't add up
+	defer func() {
+		if explained != nil {
+			err = <-explained
+		}
+	}()
 	defer k.release(ctx, held)
 	defer context.AfterFunc(k.closing, func() { held.lose(ErrLockerClosed) })()
 	waiting, cancel := context.WithCancelCause(ctx)
@@ -185,7 +193,11 @@ func (k *Locker) attempt(ctx context.Context, req lockRequest) (called bool, err
 		k.mu.Unlock()
 	}
 	defer q.stopFollowing()
-	if err := q.awaitTurn(waiting, ctx); err != nil {
+	if err := q.awaitTurn(waiting); err != nil {
+		if ctx.Err() != nil && !req.try && q.position.Ahead.Path != "" {
+			explained = make(chan error)
+			go func() { explained <- q.explainWait(ctx) }()
+		}
 		return false, err
 	}
 	held.newest().enforceDeadline()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -19,15 +20,16 @@ import (
 
 // pollRange returns a LockerConfig.Follow that lists the range repeatedly through client, like a watch that is always
 // compacted.
-func pollRange(memory *clustertest.Memory, client *clustertest.Client) func(context.Context, string, chan<- cluster.Batch) error {
-	return func(ctx context.Context, below string, out chan<- cluster.Batch) error {
+func pollRange(memory *clustertest.Memory, client *clustertest.Client) func(context.Context, string, int64, chan<- cluster.Batch) error {
+	return func(ctx context.Context, below string, _ int64, out chan<- cluster.Batch) error {
 		for {
 			request, cancel := context.WithTimeout(ctx, time.Second)
 			_, err := client.Commit(request, []cluster.Op{{Read: []string{below}}})
 			cancel()
 			if err == nil {
+				listing, _ := memory.ListAt(below, 0) // the current revision always exists
 				select {
-				case out <- cluster.Batch{Records: memory.List(below), Rev: memory.Rev(), Listing: true, Complete: true}:
+				case out <- listing:
 				case <-ctx.Done():
 				}
 			}
@@ -68,7 +70,7 @@ func playLocks(t *testing.T, f func(r *lockRig)) {
 func (r *lockRig) start(name string, change ...func(*cluster.LockerConfig)) *lockProcess {
 	p := &lockProcess{Client: r.memory.Client(name), name: name}
 	cfg := cluster.LockerConfig{
-		Node: name, Store: p.Client, Follow: pollRange(r.memory, p.Client), Clock: p.Client.Clock,
+		Node: name, Store: p.Client, ReadPosition: p.ReadPosition, Follow: pollRange(r.memory, p.Client), Clock: p.Client.Clock,
 		Exit: func(error) { p.exited.CompareAndSwap(nil, new(time.Now())) },
 		NewGuard: func() func(cluster.Guarded) {
 			return func(g cluster.Guarded) { p.deadline.Store(int64(g.Deadline)) }
@@ -164,6 +166,68 @@ func TestLockIsGrantedInOrder(t *testing.T) {
 		r.calls.Wait()
 		if !slices.Equal(r.order, names) || len(r.memory.Leases()) > 0 {
 			r.t.Errorf("held by %v, want %v; %d leases are left", r.order, names, len(r.memory.Leases()))
+		}
+	})
+}
+
+// replayRange returns a LockerConfig.Follow that shows the range at each revision, but only after lag.
+func replayRange(memory *clustertest.Memory, lag time.Duration) func(context.Context, string, int64, chan<- cluster.Batch) error {
+	return func(ctx context.Context, below string, after int64, out chan<- cluster.Batch) error {
+		for times.Sleep(ctx, lag) == nil {
+			for ; after < memory.Rev(); after++ {
+				listing, _ := memory.ListAt(below, after+1) // the store is never compacted
+				select {
+				case out <- listing:
+				case <-ctx.Done():
+				}
+			}
+		}
+		return ctx.Err()
+	}
+}
+
+// c follows b, and learns that b has left only when an operator has deleted the key of a too.
+func TestLockWaitsForAHolderThatItDidNotFollow(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		ctx, leave := context.WithCancel(r.t.Context())
+		r.hold(r.t.Context(), r.start("a"), "x", 900*time.Millisecond)
+		holder := r.memory.List(cluster.LocksRoot)[0]
+		left := r.hold(ctx, r.start("b"), "x", 0)
+		r.hold(r.t.Context(), r.start("c", func(cfg *cluster.LockerConfig) { cfg.Follow = replayRange(r.memory, 300*time.Millisecond) }), "x", 0)
+		leave()
+		<-left
+		r.memory.Delete(holder.Path)
+		r.requireHolder(3*time.Second, "x", "c")
+	})
+}
+
+func TestLockKeepsItsOrderWhenWaitersLeave(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		staying := map[string]time.Duration{"a": 20, "b": 9, "c": 6, "d": 20, "e": 8, "f": 20}
+		for _, name := range slices.Sorted(maps.Keys(staying)) {
+			ctx, cancel := context.WithTimeout(r.t.Context(), staying[name]*time.Second)
+			defer cancel()
+			r.hold(ctx, r.start(name), "x", 0)
+		}
+		r.calls.Wait()
+		if want := []string{"a", "d", "f"}; !slices.Equal(r.order, want) {
+			r.t.Errorf("held by %v, want %v", r.order, want)
+		}
+	})
+}
+
+func TestLockWaiterWhoseKeyIsDeletedQueuesAgain(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		ctx, release := context.WithCancel(r.t.Context())
+		r.hold(ctx, r.start("a"), "x", 0)
+		r.hold(r.t.Context(), r.start("b"), "x", 0)
+		waiter := slices.MaxFunc(r.memory.List(cluster.LocksRoot), func(a, b cluster.Record) int { return int(a.Created - b.Created) })
+		r.hold(r.t.Context(), r.start("c"), "x", 0)
+		r.memory.Delete(waiter.Path)
+		release()
+		r.requireHolder(5*time.Second, "x", "c")
+		if n := len(r.memory.List(cluster.LocksRoot)); n != 2 || !slices.Equal(r.order, []string{"a", "c"}) {
+			r.t.Errorf("held by %v, and %d keys are queued; want a and c, and b behind c", r.order, n)
 		}
 	})
 }

@@ -7,8 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -34,9 +32,26 @@ type queuedValue struct {
 	Tentative bool `json:"tentative,omitempty"`
 }
 
+// PositionQuery asks for the position of a key in the queue of a lock.
+type PositionQuery struct {
+	Below, Path string // the prefix of the queue, and the key
+	Created     int64  // the revision at which the key was created
+	At          int64  // the revision to read; the current one is read instead if At is 0 or compacted
+	Head        bool   // asks for the oldest key ahead, instead of the newest
+}
+
+// Position is the answer to a PositionQuery, as of one revision.
+type Position struct {
+	Rev    int64
+	Own    Record // marked Deleted if the key is absent
+	Ahead  Record // one of the keys that were created earlier; its Path is "" if there is none
+	IsHead bool   // Ahead is the oldest key
+}
+
 var errLockKeyDeleted = errors.New("the lock's key is gone")
 
-// lockQueue is one attempt's place in the queue of a lock.
+// lockQueue is one attempt's place in the queue of a lock. It follows one key at a time, so that a turn wakes one
+// waiter: Lock follows its predecessor, TryLock the head of the queue, and a holder its own key.
 type lockQueue struct {
 	cfg          *LockerConfig
 	held         *lockLeases
@@ -49,16 +64,11 @@ type lockQueue struct {
 	try      bool             // fail instead of waiting behind a holder
 	revoking map[LeaseID]bool // with try: the leases of this Locker's finished calls, which are no holders
 
+	position Position // as last read, with the later changes of the key ahead
+	previous Record   // the last key that was followed until it was gone
+
 	following sync.WaitGroup
 	unfollow  context.CancelFunc
-	decided   chan error // receives once: nil when no key is ahead, or ErrLocked with try
-
-	// Owned by the goroutine that follows the queue, until decided receives nil or stopFollowing returns.
-	ahead    map[string]Record // the older keys
-	previous Record            // the last key that has left the head of the queue
-	listed   map[string]bool   // paths in the current listing; nil: none is in progress
-	listRev  int64
-	complete bool // a listing has completed
 }
 
 func newLockQueue(cfg *LockerConfig, held *lockLeases, name string) *lockQueue {
@@ -66,55 +76,111 @@ func newLockQueue(cfg *LockerConfig, held *lockLeases, name string) *lockQueue {
 	return &lockQueue{
 		cfg: cfg, held: held, timeout: held.newest().term.timing.ttl / 4,
 		value: LockValue{Node: cfg.Node, Asked: wallClock()}, prefix: below, path: below + rand.Text(),
-		unfollow: func() {}, decided: make(chan error, 1), ahead: map[string]Record{},
+		unfollow: func() {},
 	}
 }
 
-// awaitTurn joins the queue and returns when the lock is this attempt's. The queue is followed until stopFollowing, so
-// that a holder loses its lease when its key is deleted. ctx ends with caller, or when the lease is lost.
-func (q *lockQueue) awaitTurn(ctx, caller context.Context) (err error) {
+// awaitTurn joins the queue and returns when the lock is this attempt's. The key is then followed until stopFollowing,
+// so that a holder loses its lease when its key is deleted.
+func (q *lockQueue) awaitTurn(ctx context.Context) error {
 	if err := q.putKey(ctx, q.try); err != nil {
 		return err
 	}
 	q.epoch = q.rev
-	q.follow()
-	select {
-	case err = <-q.decided:
-		if err == nil && q.try {
-			err = q.putKey(ctx, false)
-		}
-		if err != nil {
+	if err := q.awaitHead(ctx); err != nil {
+		return err
+	}
+	q.followOwnKey()
+	if q.try {
+		if err := q.putKey(ctx, false); err != nil {
 			return err
 		}
-		return q.awaitPreviousHolder(ctx)
-	case <-ctx.Done():
 	}
-	q.stopFollowing()
-	if caller.Err() != nil && q.complete && len(q.ahead) > 0 {
-		if holder, settled := q.readHead(); settled || !q.try {
-			return fmt.Errorf("%w by %s: %w", ErrLocked, holder, context.Cause(caller))
-		}
-	}
-	return context.Cause(ctx)
+	return q.awaitPreviousHolder(ctx)
 }
 
-// readHead returns the node of the oldest key ahead, which must exist. settled is false if that key is tentative or is
-// being released.
-func (q *lockQueue) readHead() (node string, settled bool) {
-	head := slices.MinFunc(slices.Collect(maps.Values(q.ahead)), func(a, b Record) int { return cmp.Compare(a.Created, b.Created) })
-	var value queuedValue
-	_ = json.Unmarshal(head.Value, &value) // a key with any value has its place in the queue
-	return cmp.Or(value.Node, head.Path), !value.Tentative && !q.revoking[head.Lease]
-}
-
-// decideTurn reports whether the wait is over, and returns ErrLocked if the attempt has lost.
-func (q *lockQueue) decideTurn() (over bool, err error) {
-	if q.complete && q.try && len(q.ahead) > 0 {
-		if holder, settled := q.readHead(); settled {
-			return true, fmt.Errorf("%w by %s", ErrLocked, holder)
+// awaitHead returns when no key is ahead, or with ErrLocked if a TryLock has lost. q.previous is then the last key that
+// has left the head of the queue, if any has.
+func (q *lockQueue) awaitHead(ctx context.Context) error {
+	next, err := q.readPosition(ctx, 0, q.try)
+	for err == nil {
+		if q.position = next; next.Ahead.Path == "" {
+			return nil
+		}
+		if err := q.onKeyAhead(next.Ahead); err != nil {
+			return err
+		}
+		var goneAt int64
+		if goneAt, err = q.awaitDeletion(ctx, next.Ahead, next.Rev, q.onKeyAhead); err == nil {
+			q.previous, q.position.IsHead = q.position.Ahead, false
+			next, err = q.readNextPosition(ctx, goneAt)
 		}
 	}
-	return q.complete && len(q.ahead) == 0, nil
+	return err
+}
+
+// readNextPosition returns the position from which to continue after the key ahead has left at goneAt.
+//
+// It first reads the head as of goneAt. If the key that left was only a waiter, the holder may be gone by now too, and
+// the current queue would not show whose lease awaitPreviousHolder must wait for.
+func (q *lockQueue) readNextPosition(ctx context.Context, goneAt int64) (Position, error) {
+	then, err := q.readPosition(ctx, goneAt, true)
+	if err != nil || then.Ahead.Path == "" {
+		return then, err
+	}
+	if now, err := q.readPosition(ctx, 0, q.try); err != nil || now.Ahead.Path != "" {
+		return now, err
+	}
+	return then, nil
+}
+
+// readPosition reads the key's position, and repeats a request that may succeed later. It fails if the key is gone.
+func (q *lockQueue) readPosition(ctx context.Context, at int64, head bool) (Position, error) {
+	for {
+		position, err := q.cfg.ReadPosition(ctx, PositionQuery{Below: q.prefix, Path: q.path, Created: q.epoch, At: at, Head: head})
+		switch {
+		case err == nil && position.Own.Created != q.epoch:
+			return Position{}, errLockKeyDeleted
+		case err == nil, errors.Is(err, ErrRefused), errors.Is(err, ErrRestored):
+			return position, err
+		}
+		if err := times.Sleep(ctx, retryInterval); err != nil {
+			return Position{}, err
+		}
+	}
+}
+
+// onKeyAhead records the state of the key that is followed. For a TryLock that is the head, and onKeyAhead returns
+// ErrLocked unless it is tentative or is being released.
+func (q *lockQueue) onKeyAhead(key Record) error {
+	q.position.Ahead = key
+	if value := decodeQueued(key); q.try && !value.Tentative && !q.revoking[key.Lease] {
+		return fmt.Errorf("%w by %s", ErrLocked, value.Node)
+	}
+	return nil
+}
+
+// decodeQueued returns the value of a lock key. Its Node is the key's path if the value names none.
+func decodeQueued(key Record) (value queuedValue) {
+	_ = json.Unmarshal(key.Value, &value) // a key with any value has its place in the queue
+	value.Node = cmp.Or(value.Node, key.Path)
+	return value
+}
+
+// explainWait returns the error of a Lock whose ctx has ended behind another key. A waiter that isn't next doesn't know
+// the holder, so it asks the store for up to releaseGrace.
+func (q *lockQueue) explainWait(ctx context.Context) error {
+	position := q.position
+	if !position.IsHead {
+		reading, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseGrace)
+		defer cancel()
+		// After a failure, the holder stays unknown.
+		position, _ = q.cfg.ReadPosition(reading, PositionQuery{Below: q.prefix, Path: q.path, Created: q.epoch, Head: true})
+	}
+	if position.Ahead.Path == "" {
+		return fmt.Errorf("%w: %w", ErrLocked, context.Cause(ctx))
+	}
+	return fmt.Errorf("%w by %s: %w", ErrLocked, decodeQueued(position.Ahead).Node, context.Cause(ctx))
 }
 
 // putKey creates or rewrites the key on the newest lease. It repeats a request whose outcome is unknown.
@@ -152,80 +218,56 @@ func (q *lockQueue) onWritten(rev int64) {
 	q.held.newest().term.lockPath.Store(new(q.path))
 }
 
-// follow starts to follow the queue. The lease is lost when that fails, or shows that the key is gone.
-func (q *lockQueue) follow() {
+// followOwnKey starts to follow the attempt's key. The lease is lost when that fails, or shows that the key is gone.
+func (q *lockQueue) followOwnKey() {
 	ctx, cancel := context.WithCancel(q.held)
 	q.unfollow = cancel
-	batches := make(chan Batch)
 	q.following.Go(func() {
-		defer close(batches)
-		if err := q.cfg.Follow(ctx, q.prefix, batches); ctx.Err() == nil {
-			q.held.lose(fmt.Errorf("follow the lock's queue: %w", err))
-		}
-	})
-	q.following.Go(func() {
-		waiting := true
-		for b := range batches {
-			q.fold(b)
-			if over, err := q.decideTurn(); waiting && over {
-				waiting = false
-				q.decided <- err
-			}
+		if _, err := q.awaitDeletion(ctx, q.position.Own, q.position.Rev, func(Record) error { return nil }); ctx.Err() == nil {
+			q.held.lose(cmp.Or(err, errLockKeyDeleted))
 		}
 	})
 }
 
-// stopFollowing cancels the watch of the queue and waits for its goroutines.
+// stopFollowing cancels the watch of the attempt's key and waits for its goroutines.
 func (q *lockQueue) stopFollowing() {
 	q.unfollow()
 	q.following.Wait()
 }
 
-// fold applies one batch. A key that a complete listing lacks was deleted, as happens across a compaction.
-func (q *lockQueue) fold(b Batch) {
-	if b.Listing && (q.listed == nil || b.Rev != q.listRev) {
-		q.listed, q.listRev = map[string]bool{}, b.Rev
-	}
-	for _, r := range b.Records {
-		if b.Listing {
-			q.listed[r.Path] = true
+// awaitDeletion follows a key that existed at the revision after, and returns the revision at which it is gone. A key
+// that a complete listing lacks was deleted, as happens across a compaction. changed is called with each record of the
+// key until then, and its error ends the wait.
+func (q *lockQueue) awaitDeletion(ctx context.Context, key Record, after int64, changed func(Record) error) (goneAt int64, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var following sync.WaitGroup
+	defer following.Wait()
+	defer cancel(nil)
+	batches := make(chan Batch)
+	following.Go(func() { cancel(fmt.Errorf("follow the lock's queue: %w", q.cfg.Follow(ctx, key.Path, after, batches))) })
+	for seenAt := int64(0); ; {
+		var b Batch
+		select {
+		case b = <-batches:
+		case <-ctx.Done():
+			return 0, context.Cause(ctx)
 		}
-		switch {
-		case r.Path == q.path && (r.Deleted || r.Created != q.epoch):
-			q.held.lose(errLockKeyDeleted)
-		case r.Deleted || r.Created >= q.epoch:
-			q.removeAhead(r.Path)
-		case !q.complete, q.ahead[r.Path].Created == r.Created: // an older key can change later, but not appear
-			q.ahead[r.Path] = r
+		for _, r := range b.Records {
+			if r.Path != key.Path {
+				continue
+			}
+			if r.Deleted || r.Created != key.Created {
+				return r.Rev, nil
+			}
+			if err := changed(r); err != nil {
+				return 0, err
+			}
+			seenAt = b.Rev
 		}
-	}
-	if !b.Complete {
-		return
-	}
-	if !q.listed[q.path] {
-		q.held.lose(errLockKeyDeleted)
-	}
-	for path := range q.ahead {
-		if !q.listed[path] {
-			q.removeAhead(path)
-		}
-	}
-	q.listed, q.complete = nil, true
-}
-
-// removeAhead takes a key out of those ahead, and remembers it if it was the oldest.
-func (q *lockQueue) removeAhead(path string) {
-	gone, wasAhead := q.ahead[path]
-	if !wasAhead {
-		return
-	}
-	delete(q.ahead, path)
-	for _, other := range q.ahead {
-		if other.Created < gone.Created {
-			return
+		if b.Complete && seenAt < b.Rev {
+			return b.Rev, nil
 		}
 	}
-	q.previous = gone
 }
 
 // awaitPreviousHolder returns when the previous holder's lease, which has no other key, is gone. It is gone already

@@ -278,7 +278,7 @@ type lockHolder struct {
 func (s *simLocks) contend(n *simNode) {
 	var leaseReports sync.Map // *cluster.Guarded, by term
 	locker := cluster.NewLocker(cluster.LockerConfig{
-		Node: n.name, Store: n.client, Follow: pollRange(s.memory, n.client), Clock: n.client.Clock,
+		Node: n.name, Store: n.client, ReadPosition: n.client.ReadPosition, Follow: pollRange(s.memory, n.client), Clock: n.client.Clock,
 		NewGuard: func() func(cluster.Guarded) { return func(g cluster.Guarded) { leaseReports.Store(g.Term, g) } },
 		Exit: func(err error) {
 			if !n.mayExit.Load() {

@@ -154,6 +154,15 @@ func (l *link) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.Ans
 	return answer, err
 }
 
+// ReadPosition implements control.Backend.
+func (l *link) ReadPosition(ctx context.Context, q cluster.PositionQuery) (position cluster.Position, err error) {
+	err = l.sendRequest(ctx, func(ctx context.Context) error {
+		position, err = l.client.ReadPosition(ctx, q)
+		return err
+	})
+	return position, err
+}
+
 // Read implements state.Store.
 func (l *link) Read(ctx context.Context, paths ...string) ([]cluster.Record, error) {
 	var found []cluster.Record

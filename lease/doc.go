@@ -43,6 +43,7 @@
 //	commit.go     transactions, including those that etcd applies despite a NOSPACE error
 //	read.go       reads of single keys
 //	read_batch.go reads that share a request
+//	position.go   a key's position in the queue of a lock
 //	list.go       listings, streamed or in pages
 //	watch.go      Follow: events and restarts
 //	probe.go      the reads of the revision that prove a watch fresh

@@ -29,6 +29,8 @@ type Range struct {
 	Few bool
 	// At is the revision to list, which etcd must not have compacted. 0 means the current revision.
 	At int64
+	// After lets FollowRange omit its first listing, and begin with the changes after this revision.
+	After int64
 }
 
 // keyRange is the range and the options of a listing or watch.
@@ -39,7 +41,8 @@ type keyRange struct {
 	keysOnly       bool          // omit values from listings
 	few            bool          // one request usually returns all keys
 	at             int64         // the revision to list; 0 means the current one
-	after          int64         // if not 0, the watch starts after this revision, and there is no listing
+	after          int64         // if not 0, the watch starts after this revision, without a listing
+	changesOnly    bool          // a compaction ends the watch with ErrForgotten, instead of causing a listing
 	freshInterval  time.Duration // how often the watch is proven to be up to date
 	relistInterval time.Duration // how often the range is relisted in the background
 
@@ -68,7 +71,7 @@ func (s *Store) rangeKeys(r Range) keyRange {
 	end[len(end)-1]++ // the prefix ends in an ASCII byte, so this can't overflow
 	return keyRange{
 		name: r.Below, below: r.Below, first: s.key(r.Below), end: end, keysOnly: r.KeysOnly, few: r.Few, at: r.At,
-		freshInterval: rangeFreshFactor * s.cfg.FreshEvery, relistInterval: neverRelist,
+		after: r.After, freshInterval: rangeFreshFactor * s.cfg.FreshEvery, relistInterval: neverRelist,
 	}
 }
 
@@ -107,8 +110,8 @@ func (s *Store) ListChanges(ctx context.Context, below string, after int64, each
 	if err != nil {
 		return 0, s.wrapError("list changes of "+below, err)
 	}
-	keys := s.rangeKeys(Range{Below: below})
-	keys.after = after
+	keys := s.rangeKeys(Range{Below: below, After: after})
+	keys.changesOnly = true
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	batches := make(chan cluster.Batch)

@@ -82,7 +82,7 @@ func (s *Store) followKeys(ctx context.Context, era *era, keys keyRange, out cha
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if keys.after != 0 && errors.Is(err, rpctypes.ErrCompacted) {
+		if keys.changesOnly && errors.Is(err, rpctypes.ErrCompacted) {
 			return ErrForgotten
 		}
 		reason := restartReason(err)

@@ -156,6 +156,20 @@ func (c *Client) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, 
 	return answer, nil
 }
 
+// ReadPosition is a cluster.LockerConfig.ReadPosition.
+func (c *Client) ReadPosition(ctx context.Context, q cluster.PositionQuery) (cluster.Position, error) {
+	ctx, cancel := context.WithTimeout(ctx, positionTimeout)
+	defer cancel()
+	position, err := call(ctx, c, func(cluster.Instant) (cluster.Position, error) { return c.store.state.position(q), nil })
+	if err != nil {
+		return cluster.Position{}, fmt.Errorf("read the queue %s: %w", q.Below, err)
+	}
+	return position, nil
+}
+
+// positionTimeout is how long ReadPosition waits for a response.
+const positionTimeout = 2 * time.Second
+
 // Span is a range from which a random duration is chosen.
 type Span struct{ Min, Max time.Duration }
 

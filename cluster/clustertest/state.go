@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sort"
+	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -192,6 +193,30 @@ func (s *state) list(rev int64, match func(path string) bool) []cluster.Record {
 	}
 	maps.DeleteFunc(records, func(path string, r cluster.Record) bool { return r.Deleted || !match(path) })
 	return slices.SortedFunc(maps.Values(records), func(a, b cluster.Record) int { return cmp.Compare(a.Path, b.Path) })
+}
+
+// position answers q.
+func (s *state) position(q cluster.PositionQuery) cluster.Position {
+	p := cluster.Position{Rev: q.At, Own: cluster.Record{Path: q.Path, Deleted: true}}
+	if q.At == 0 || q.At < s.compacted || q.At > s.rev {
+		p.Rev = s.rev
+	}
+	var ahead []cluster.Record
+	for _, r := range s.list(p.Rev, func(path string) bool { return strings.HasPrefix(path, q.Below) }) {
+		if r.Path == q.Path {
+			p.Own = r
+		} else if r.Created < q.Created {
+			ahead = append(ahead, r)
+		}
+	}
+	if len(ahead) > 0 {
+		byAge := func(a, b cluster.Record) int { return cmp.Compare(a.Created, b.Created) }
+		p.Ahead, p.IsHead = slices.MaxFunc(ahead, byAge), q.Head || len(ahead) == 1
+		if q.Head {
+			p.Ahead = slices.MinFunc(ahead, byAge)
+		}
+	}
+	return p
 }
 
 func inControlRange(path string) bool {

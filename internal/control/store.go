@@ -26,6 +26,8 @@ type Store interface {
 type Backend interface {
 	cluster.Store
 	state.Store
+	// ReadPosition is cluster.LockerConfig.ReadPosition.
+	ReadPosition(ctx context.Context, q cluster.PositionQuery) (cluster.Position, error)
 }
 
 // NewStore returns the Store on a backend with the given clock.

@@ -238,8 +238,9 @@ func (n *Node) newLocker() *cluster.Locker {
 	return cluster.NewLocker(cluster.LockerConfig{
 		Node: n.ID(), Store: n.store, Clock: n.clock, TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, StopBudget: n.cfg.StopTimeout,
 		Exit: n.exitFenced, OutliveNaps: n.cfg.NewLeaseReporter == nil, NewGuard: n.newLeaseReporter,
-		Follow: func(ctx context.Context, below string, out chan<- cluster.Batch) error {
-			return n.store.FollowRange(ctx, lease.Range{Below: below, Few: true}, out)
+		ReadPosition: n.store.ReadPosition,
+		Follow: func(ctx context.Context, below string, after int64, out chan<- cluster.Batch) error {
+			return n.store.FollowRange(ctx, lease.Range{Below: below, Few: true, After: after}, out)
 		},
 		Retrying: func(name string, err error) {
 			log := n.log.Warn

@@ -9,10 +9,14 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 )
 
 // sentBytes returns how many bytes e has sent to its clients.
@@ -30,6 +34,42 @@ func sentBytes(t *testing.T, e *etcdtest.Server) int {
 	}
 	sent, _ := strconv.ParseFloat(string(match[1]), 64) // etcd writes a number
 	return int(sent)
+}
+
+// Two processes take turns to queue. A turn takes about 1 kB, and 12 kB if each waiter is sent the whole queue.
+func TestALongLockQueueKeepsItsOrderAndItsCost(t *testing.T) {
+	t.Parallel()
+	const waiters = 100
+	e := etcdtest.Start(t)
+	etcd := etcdtest.Client(t, e.Endpoints())
+	nodes := []*drm.Node{openNode(t, drm.Options{ID: "a", Endpoints: e.Endpoints()}), openNode(t, drm.Options{ID: "b", Endpoints: e.Endpoints()})}
+	var calls sync.WaitGroup
+	var served, before int
+	err := nodes[0].Lock(t.Context(), "x", func(context.Context, int64) error {
+		for i := range waiters {
+			calls.Go(func() {
+				err := nodes[i/2%2].Lock(t.Context(), "x", func(context.Context, int64) error {
+					if served++; served != i+1 {
+						return fmt.Errorf("waiter %d got turn %d", i+1, served)
+					}
+					return nil
+				})
+				if err != nil {
+					t.Error(err)
+				}
+			})
+			wait.Until(t, "the waiter has queued", func() bool {
+				keys, err := etcd.Get(t.Context(), "/drm/turns/", clientv3.WithPrefix(), clientv3.WithCountOnly())
+				return err == nil && keys.Count == int64(i+2)
+			})
+		}
+		before = sentBytes(t, e)
+		return nil
+	})
+	calls.Wait()
+	if each := (sentBytes(t, e) - before) / waiters; err != nil || each > 2500 {
+		t.Errorf("etcd sent %d bytes for each turn, want at most 2,500; Lock returned %v", each, err)
+	}
 }
 
 func TestLoadReadsOnlyItsValue(t *testing.T) {

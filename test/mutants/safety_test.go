@@ -39,23 +39,33 @@ var lockMutants = []mutant{
 	},
 	{
 		rule: "A key that a complete listing lacks counts as deleted.", broken: "a release that was compacted is missed",
-		edits: []edit{{"lockqueue.go", "		if !q.listed[path] {", "		if false {"}},
+		edits: []edit{{"lockqueue.go", "if b.Complete && seenAt < b.Rev {", "if b.Complete && seenAt < b.Rev && key.Path == q.path {"}},
 		test:  "TestLockHeldByAKeyPutByHand", output: `x is held by ""`,
 	},
 	{
 		rule: "A holder notices that its key was deleted.", broken: "the holder misses the deletion in a listing",
-		edits: []edit{{"lockqueue.go", "	if !q.listed[q.path] {", "	if false {"}},
+		edits: []edit{{"lockqueue.go", "if b.Complete && seenAt < b.Rev {", "if b.Complete && seenAt < b.Rev && key.Path != q.path {"}},
 		test:  "TestLockHasOneHolder", output: `x is held by "a"`,
 	},
 	{
 		rule: "A holder notices that its key was deleted.", broken: "the holder misses the deletion in the watch",
-		edits: []edit{{"lockqueue.go", "case r.Path == q.path && (r.Deleted || r.Created != q.epoch):", "case false:"}},
+		edits: []edit{{"lockqueue.go", "if r.Deleted || r.Created != key.Created {", "if false {"}},
 		test:  "TestALockWhoseKeyIsDeletedIsLost", output: `has not noticed`, in: "test/library",
 	},
 	{
 		rule: "If an operator deletes the holder's key, the next waiter waits for the holder to stop.", broken: "the next waiter enters immediately",
-		edits: []edit{{"lockqueue.go", "		return q.awaitPreviousHolder(ctx)", "		return nil"}},
+		edits: []edit{{"lockqueue.go", "	return q.awaitPreviousHolder(ctx)", "	return nil"}},
 		test:  "TestLockHasOneHolder", output: `two holders`,
+	},
+	{
+		rule: "If an operator deletes the holder's key, the next waiter waits for the holder to stop.", broken: "a waiter knows only its predecessor",
+		edits: []edit{{"lockqueue.go", "q.readPosition(ctx, goneAt, true)", "q.readPosition(ctx, 0, true)"}},
+		test:  "TestLockWaitsForAHolderThatItDidNotFollow", output: `two holders`,
+	},
+	{
+		rule: "A waiter whose key was deleted has no turn.", broken: "a waiter doesn't check its own key",
+		edits: []edit{{"lockqueue.go", "case err == nil && position.Own.Created != q.epoch:", "case false:"}},
+		test:  "TestLockWaiterWhoseKeyIsDeletedQueuesAgain", output: `two holders|held by`,
 	},
 	{
 		rule: "The loss of one lock doesn't affect another.", broken: "a release that fails ends all locks",
