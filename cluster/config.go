@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -16,6 +17,9 @@ type Config struct {
 	Store   Store
 	Runners map[string]Runner // by kind
 	Clock   func() Instant
+	// SleepUntil returns when Clock shows the given time, also if the machine was suspended meanwhile, or when ctx ends.
+	// It may return earlier. If it is nil, the watchdog reads the clock 20 times a second.
+	SleepUntil func(context.Context, Instant)
 
 	TTL             time.Duration // lease TTL to request; default 8 s
 	ElectionTimeout time.Duration // the store's; default 1 s, as in etcd

@@ -28,8 +28,9 @@ type LockerConfig struct {
 	// the control range. It lists the keys if it can't tell their changes.
 	Follow func(ctx context.Context, below string, after int64, out chan<- Batch) error
 
-	// Clock, TTL, Slack, StopBudget, Exit and OutliveNaps are as in Config.
+	// Clock, SleepUntil, TTL, Slack, StopBudget, Exit and OutliveNaps are as in Config.
 	Clock       func() Instant
+	SleepUntil  func(context.Context, Instant)
 	TTL, Slack  time.Duration
 	StopBudget  time.Duration
 	Exit        func(error)
@@ -95,7 +96,7 @@ func NewLocker(cfg LockerConfig) *Locker {
 	c := &k.termConfig
 	*c = Config{
 		Store: cfg.Store, Clock: cfg.Clock, TTL: cfg.TTL, Slack: cfg.Slack, StopBudget: cfg.StopBudget,
-		Exit: cfg.Exit, OutliveNaps: cfg.OutliveNaps,
+		SleepUntil: cfg.SleepUntil, Exit: cfg.Exit, OutliveNaps: cfg.OutliveNaps,
 	}
 	c.setDefaults()
 	// A lock falls free when its lease expires, so the TTL must cover the slack.

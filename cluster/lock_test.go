@@ -71,7 +71,7 @@ func (r *lockRig) start(name string, change ...func(*cluster.LockerConfig)) *loc
 	p := &lockProcess{Client: r.memory.Client(name), name: name}
 	cfg := cluster.LockerConfig{
 		Node: name, Store: p.Client, ReadPosition: p.ReadPosition, Follow: pollRange(r.memory, p.Client), Clock: p.Client.Clock,
-		Exit: func(error) { p.exited.CompareAndSwap(nil, new(time.Now())) },
+		SleepUntil: p.SleepUntil, Exit: func(error) { p.exited.CompareAndSwap(nil, new(time.Now())) },
 		NewGuard: func() func(cluster.Guarded) {
 			return func(g cluster.Guarded) { p.deadline.Store(int64(g.Deadline)) }
 		},
@@ -241,6 +241,30 @@ func TestMissedLockDeadlineEndsTheProcess(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		if exited := a.exited.Load(); exited == nil || exited.Sub(cut) > 5*time.Second {
 			r.t.Errorf("the process has not ended in time: cut off at %v, ended at %v", cut, exited)
+		}
+	})
+}
+
+// The watchdog reads the clock far less than 20 times a second, and still notices a suspend within its interval.
+func TestWatchdogRestsUntilASuspend(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		var rests, reads atomic.Int64
+		a := r.start("a", func(cfg *cluster.LockerConfig) {
+			clock, sleep := cfg.Clock, cfg.SleepUntil
+			cfg.TTL = 30 * time.Second
+			cfg.Clock = func() cluster.Instant { reads.Add(1); return clock() }
+			cfg.SleepUntil = func(ctx context.Context, until cluster.Instant) { rests.Add(1); sleep(ctx, until) }
+		})
+		r.hold(r.t.Context(), a, "x", time.Minute)
+		time.Sleep(time.Minute + 100*time.Millisecond)
+		if reads.Load() > 300 || rests.Load() > 20 {
+			r.t.Errorf("%d readings of the clock and %d rests in a minute; want at most 300 and 20", reads.Load(), rests.Load())
+		}
+		a.Cut(true)
+		a.Jump(time.Minute)
+		time.Sleep(50 * time.Millisecond)
+		if a.exited.Load() == nil {
+			r.t.Error("the process has not ended in time")
 		}
 	})
 }

@@ -79,6 +79,7 @@ type termState struct {
 	lastWriteAt    Instant // when a write by this node last succeeded
 	probing        bool
 	nextBidAt      Instant
+	activeAt       Instant  // see idleAfter
 	scannedAt      Instant  // when scanHolds last visited all holds
 	scanRestUntil  Instant  // see scanRestFactor
 	countRestUntil Instant  // the same for countGauges
@@ -143,15 +144,26 @@ func (l *Loop) awaitRejoin(ctx context.Context) {
 	l.serveWhile(func() { _ = l.backoff.awaitRetry(ctx, l.cfg.Store, l.term.timing.ttl) }) // runTerm checks ctx and Abort
 }
 
-// tickInterval is the longest time between two turns of an idle loop.
-const tickInterval = 100 * time.Millisecond
+const (
+	// tickInterval is the longest time between two turns of the loop, unless it is idle.
+	tickInterval = 100 * time.Millisecond
+	// A loop is idle after idleAfter without a change, a response or a runner's signal, if no hold waits for a time.
+	// What it still waits for, such as the silence of a peer, is measured in TTLs. So its turns are up to an eightieth
+	// of the TTL apart, which is tickInterval by default, and at most maxTickInterval.
+	idleAfter       = time.Second
+	maxTickInterval = 500 * time.Millisecond
+)
 
 // untilDue returns how long the loop may sleep if no input arrives.
 func (l *Loop) untilDue(now Instant) time.Duration {
-	if next, ok := l.view.nextDue(now); ok {
-		return min(tickInterval, next.Sub(now))
+	tick := tickInterval
+	if l.registered && !l.leaving && len(l.alarms) == 0 && now.Sub(l.activeAt) > idleAfter {
+		tick = min(max(tick, l.term.timing.ttl/80), maxTickInterval)
 	}
-	return tickInterval
+	if next, ok := l.view.nextDue(now); ok {
+		return min(tick, next.Sub(now))
+	}
+	return tick
 }
 
 // runTerm runs one term, from the first listing to the revocation of its leases, and returns why it ended. Each
@@ -178,21 +190,24 @@ func (l *Loop) runTerm(ctx context.Context) termEnd {
 	defer timer.Stop()
 	done := ctx.Done()
 	for l.end == nil {
+		isActive := true
 		select {
 		case b, ok := <-in:
 			if !ok {
 				in = nil // Follow returned; its error arrives through l.results
 				continue
 			}
-			next = l.fold(next, b)
+			next, isActive = l.fold(next, b), len(b.Records) > 0
 		case f := <-l.results:
 			f()
 		case r := <-l.returned:
 			l.onRunReturned(r, l.cfg.Clock())
 		case f := <-l.queries:
 			f()
+			isActive = false
 		case <-l.wake:
 		case <-timer.C:
+			isActive = false
 		case <-done:
 			done = nil
 			l.leaving, l.leaveDeadline = true, l.cfg.Clock().Add(l.cfg.DrainTimeout)
@@ -201,6 +216,9 @@ func (l *Loop) runTerm(ctx context.Context) termEnd {
 			l.endTerm(endLeaving, nil)
 		}
 		now := l.cfg.Clock()
+		if isActive {
+			l.activeAt = now
+		}
 		l.runTurn(now, len(batches)+len(l.results) == 0)
 		l.startChecks()
 		timer.Reset(l.untilDue(now))

@@ -224,14 +224,15 @@ func (s *sim) start(name string, change ...func(*cluster.Config)) *simNode {
 	s.mu.Unlock()
 	n.client = s.memory.Client(n.process.name)
 	cfg := cluster.Config{
-		Self:    cluster.Node{ID: name, Address: name + ":7376", Life: cluster.Life{Machine: name, PID: pid}},
-		Store:   n.client,
-		Clock:   n.client.Clock,
-		Runners: map[string]cluster.Runner{"x": &slowRunner{n.process, s.checker, s.over, isStrict(pid)}},
-		Abort:   aborted,
-		Judge:   s.checkProcess,
-		Observe: func(e cluster.Event) { s.observe(n, e) },
-		Guard:   n.reportLeases,
+		Self:       cluster.Node{ID: name, Address: name + ":7376", Life: cluster.Life{Machine: name, PID: pid}},
+		Store:      n.client,
+		Clock:      n.client.Clock,
+		SleepUntil: n.client.SleepUntil,
+		Runners:    map[string]cluster.Runner{"x": &slowRunner{n.process, s.checker, s.over, isStrict(pid)}},
+		Abort:      aborted,
+		Judge:      s.checkProcess,
+		Observe:    func(e cluster.Event) { s.observe(n, e) },
+		Guard:      n.reportLeases,
 		Exit: func(err error) {
 			s.note("%s exits: %v", n.process.name, err)
 			if !n.mayExit.Load() {

@@ -50,9 +50,10 @@ type term struct {
 	conditions conditionCache // shared by the term's runs
 	reportMu   sync.Mutex     // orders the calls of Config.Guard, so that an old deadline never replaces a newer one
 
-	wake         chan struct{} // wakes the loop; capacity 1
-	stopRenewing chan struct{} // closed to stop renewing
-	stopWatchdog chan struct{} // closed to stop the watchdog, once no runner is left
+	wake         chan struct{}                      // wakes the loop; capacity 1
+	stopRenewing chan struct{}                      // closed to stop renewing
+	stopWatchdog chan struct{}                      // closed to stop the watchdog, once no runner is left
+	endRest      atomic.Pointer[context.CancelFunc] // see restWatchdog
 	group        sync.WaitGroup
 	revoked      bool // all leases were revoked; set after the goroutines have ended
 }
@@ -97,6 +98,8 @@ func (t *term) add(l *lease) {
 	next := append(append([]*lease{}, t.all()...), l)
 	t.leases.Store(&next)
 	t.index[l.id] = l
+	t.alertWatchdog()
+	context.AfterFunc(l.ctx, t.alertWatchdog)
 	t.notifySupervisor()
 }
 
@@ -208,6 +211,7 @@ func (t *term) minRemainingTrust(now Instant) time.Duration {
 // further request to the store: until then, the supervisor kills the process at the last deadline.
 func (t *term) stop() {
 	close(t.stopWatchdog)
+	t.alertWatchdog()
 	t.group.Wait()
 	for _, l := range t.all() {
 		l.lose(errTermOver)

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // timing holds the durations on which safety depends. They are computed together, because they constrain each other.
@@ -28,6 +30,8 @@ const (
 	driftPercent     = 1                      // how much faster the store's clock may run than ours
 	minTrust         = 500 * time.Millisecond // minimum time from sending a renewal to cancelling the runners
 	watchdogInterval = 50 * time.Millisecond  // maximum time between the watchdog's checks
+	// maxRenewInterval is less than the second without a renewal after which a supervisor takes its worker for frozen.
+	maxRenewInterval = 900 * time.Millisecond
 
 	defaultStopBudget      = time.Second // the default stop budget
 	defaultElectionTimeout = time.Second // etcd's default election timeout
@@ -43,6 +47,9 @@ const (
 //
 // The default TTL outlasts an election at etcd's default timeout, and a shorter TTL is the operator's choice. Under a
 // longer election timeout the TTL is raised until trust outlasts an election, which takes up to two timeouts.
+//
+// Renewals are at most half a second apart, unless trust lasts longer than needed. They then spend a sixteenth of the
+// excess: at a TTL of 30 s, runners go on for 15 s after a renewal, and one is sent every 0.9 s.
 func newTiming(ttl, election, stop time.Duration) timing {
 	margin, trust := 2*election+stop, minTrust
 	if election > defaultElectionTimeout {
@@ -52,10 +59,11 @@ func newTiming(ttl, election, stop time.Duration) timing {
 	ttl = ceilSeconds(max(ttl, least))
 	counted := ttl * (100 - driftPercent) / 100
 	margin = max(margin, counted-(ttl+2*election)/2)
+	excess := counted - margin - stop - trust
 	return timing{
 		ttl: ttl, claimTTL: ttl + time.Second, election: election, margin: margin, stop: stop,
 		window:          counted - margin,
-		renewInterval:   min(max(ttl/16, 100*time.Millisecond), 500*time.Millisecond),
+		renewInterval:   max(min(max(ttl/16, 100*time.Millisecond), 500*time.Millisecond), min(excess/16, maxRenewInterval)),
 		livenessTimeout: ttl / 2,
 	}
 }
@@ -260,24 +268,29 @@ func (t *term) checkLiveness(now Instant) error {
 const minLateAge, maxLateAge = time.Second, 5 * time.Second
 
 // isViewLate reports whether the view has used a third of livenessTimeout. The rest is left for the work that has begun.
-func (t *term) isViewLate(now Instant) bool {
-	return now.Sub(Instant(t.freshAt.Load())) > min(max(t.timing.livenessTimeout/3, minLateAge), maxLateAge)
+func (t *term) isViewLate(now Instant) bool { return now > t.lateAt() }
+
+// lateAt returns when the view will be late, unless it is proven fresh before.
+func (t *term) lateAt() Instant {
+	return Instant(t.freshAt.Load()).Add(min(max(t.timing.livenessTimeout/3, minLateAge), maxLateAge))
 }
 
 // setBrake holds back the runners' starts while the view is late.
 func (t *term) setBrake(now Instant) { t.brake.Set(t.isViewLate(now), t.freshAt.Load()) }
 
 // watchdog ends trust on time even if the loop is stuck, and terminates the process if a runner outlives its deadline.
-// It polls instead of sleeping until a deadline, because timers don't count time spent suspended. It also holds back
-// the starts of runners while the view is late.
+// It polls, because Go's timers don't count time spent suspended, and rests only on a timer that does. It also holds
+// back the starts of runners while the view is late.
 func (t *term) watchdog() {
 	ticker := time.NewTicker(min(t.timing.renewInterval/4, watchdogInterval))
 	defer ticker.Stop()
 	for {
-		select {
-		case <-t.stopWatchdog:
-			return
-		case <-ticker.C:
+		if !t.restWatchdog() {
+			select {
+			case <-t.stopWatchdog:
+				return
+			case <-ticker.C:
+			}
 		}
 		now := t.cfg.Clock()
 		t.setBrake(now)
@@ -296,6 +309,42 @@ func (t *term) watchdog() {
 					n, l.id, t.timing.stop))
 			}
 		}
+	}
+}
+
+// restWatchdog sleeps for as long as no check of the watchdog could find anything: until one interval before a lease's
+// runners must be cancelled or the view is late. Neither time ever moves closer, except that a lease is added or lost,
+// which calls alertWatchdog. It returns true if it has slept until then, and false if the watchdog must poll.
+func (t *term) restWatchdog() bool {
+	if t.cfg.SleepUntil == nil {
+		return false
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	t.endRest.Store(&cancel) // before the leases are read, so that no alert is missed
+	now := t.cfg.Clock()
+	until := now.Add(t.timing.ttl)
+	if t.lockPath == nil {
+		until = t.lateAt()
+	}
+	for _, l := range t.all() {
+		if l.ctx.Err() != nil {
+			return false
+		}
+		until = min(until, l.deadline().Add(-t.timing.stop))
+	}
+	if until = until.Add(-watchdogInterval); until <= now || times.IsClosed(t.stopWatchdog) {
+		return false
+	}
+	t.brake.Set(false, t.freshAt.Load()) // the view may have caught up since the last check
+	t.cfg.SleepUntil(ctx, until)
+	return t.cfg.Clock() >= until
+}
+
+// alertWatchdog ends the watchdog's rest.
+func (t *term) alertWatchdog() {
+	if cancel := t.endRest.Load(); cancel != nil {
+		(*cancel)()
 	}
 }
 

@@ -133,6 +133,20 @@ func TestTimingDefaults(t *testing.T) {
 	}
 }
 
+// Renewals slow down only with trust that no election needs.
+func TestRenewalsGrowWithTheTTL(t *testing.T) {
+	for _, c := range []struct{ ttl, election, want time.Duration }{
+		{16 * time.Second, time.Second, 500 * time.Millisecond},
+		{30 * time.Second, time.Second, 900 * time.Millisecond},
+		{time.Hour, time.Second, 900 * time.Millisecond},
+		{8 * time.Second, 10 * time.Second, 500 * time.Millisecond},
+	} {
+		if got := newTiming(c.ttl, c.election, time.Second).renewInterval; got != c.want {
+			t.Errorf("TTL %v, election timeout %v: a renewal each %v, want %v", c.ttl, c.election, got, c.want)
+		}
+	}
+}
+
 // A TTL longer than requested indicates a long election timeout, and the margin must grow accordingly.
 func TestTimingFollowsALongerGrant(t *testing.T) {
 	tm := newTiming(8*time.Second, time.Second, time.Second)

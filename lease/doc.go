@@ -66,6 +66,7 @@
 //	errors.go     classification of etcd's errors, and advice for operators
 //	life.go       proof that a process has exited
 //	clock.go      Boottime, in a file for each platform; for Linux, beside the proof of an exit
+//	sleep.go      a timer on that clock, in a file for Linux and one for the rest
 //
 // # Freshness
 //
@@ -74,6 +75,7 @@
 // progress only on request, and never below the watch's start revision. Follow therefore requests progress while it is
 // behind r, on a stream that no other watch shares. If the read times out, one with a longer timeout runs beside the
 // next. A watch moves to another member, without a listing, if its own is silent or has fallen behind.
+// FollowRange needs a proof less often, and takes one of those reads if there is one.
 //
 // # Not supported
 //

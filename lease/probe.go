@@ -29,17 +29,26 @@ type revisionProbe struct {
 // A probe that has timed out is followed by a late probe, which runs beside the next ones and has lateProbeTimeout. An
 // etcd that takes a little longer than the request timeout for every read would otherwise cost all leases, whatever
 // their TTL.
+//
+// A follower that probes less often than Config.FreshEvery takes the result of another's probe instead, if one succeeds
+// shortly before its own is due. So the probes of the control range serve all ranges of a node.
 func (s *Store) runProbes(ctx context.Context, every time.Duration, probes chan<- revisionProbe) {
 	var late sync.WaitGroup
 	defer late.Wait()
-	probe := func(read func(context.Context) (*pb.ResponseHeader, error)) revisionProbe {
-		began, at := time.Now(), Boottime()
-		header, err := read(ctx)
-		p := revisionProbe{at, time.Since(began), header.GetRevision(), header.GetRaftTerm(), header.GetMemberId(), err}
+	send := func(p revisionProbe) {
 		select {
 		case probes <- p:
 		case <-ctx.Done():
 		}
+	}
+	probe := func(read func(context.Context) (*pb.ResponseHeader, error)) revisionProbe {
+		began, at := time.Now(), Boottime()
+		header, err := read(ctx)
+		p := revisionProbe{at, time.Since(began), header.GetRevision(), header.GetRaftTerm(), header.GetMemberId(), err}
+		if err == nil {
+			s.shareProbe(p)
+		}
+		send(p)
 		return p
 	}
 	for ctx.Err() == nil {
@@ -47,8 +56,43 @@ func (s *Store) runProbes(ctx context.Context, every time.Duration, probes chan<
 		if errors.Is(probe(s.readHeader).err, context.DeadlineExceeded) {
 			late.Go(func() { probe(s.awaitHeader) })
 		}
+		for every > s.cfg.FreshEvery && times.Sleep(ctx, every-s.cfg.FreshEvery-time.Since(began)) == nil {
+			p, ok := s.awaitSharedProbe(ctx, every-time.Since(began))
+			if !ok {
+				break
+			}
+			began = time.Now()
+			send(p)
+		}
 		_ = times.Sleep(ctx, every-time.Since(began)) // the loop checks ctx
 	}
+}
+
+// sharedProbe is the next probe of a Store that succeeds.
+type sharedProbe struct {
+	done   chan struct{} // closed when result is set
+	result revisionProbe
+}
+
+func newSharedProbe() *sharedProbe { return &sharedProbe{done: make(chan struct{})} }
+
+// shareProbe passes p to the calls of awaitSharedProbe.
+func (s *Store) shareProbe(p revisionProbe) {
+	shared := s.nextProbe.Swap(newSharedProbe())
+	shared.result = p
+	close(shared.done)
+}
+
+// awaitSharedProbe returns the next probe that succeeds. It returns false after timeout, or when ctx ends.
+func (s *Store) awaitSharedProbe(ctx context.Context, timeout time.Duration) (p revisionProbe, ok bool) {
+	shared := s.nextProbe.Load()
+	select {
+	case <-shared.done:
+		return shared.result, true
+	case <-time.After(timeout):
+	case <-ctx.Done():
+	}
+	return p, false
 }
 
 // lateProbeTimeout is the timeout of a late probe; see runProbes.
@@ -102,6 +146,9 @@ func (w *watchSession) handleProbe(ctx context.Context, p revisionProbe) error {
 	case p.err != nil:
 		return nil
 	case p.rev <= w.rev:
+		if w.created && len(w.pendingProbes) == 0 {
+			w.silent.Stop() // nothing is due, and an idle watch must not wake the process
+		}
 		return w.send(ctx, cluster.Batch{Rev: w.rev, Fresh: p.at, Leader: p.raftTerm})
 	}
 	w.pendingProbes = append(w.pendingProbes, p)

@@ -33,6 +33,7 @@ type Store struct {
 	readAnsweredAt atomic.Int64 // the Instant at which a batch of reads last succeeded
 
 	reconnects reconnectSignal
+	nextProbe  atomic.Pointer[sharedProbe]
 
 	members        atomic.Pointer[[]*member]
 	membersMu      sync.Mutex                       // serializes changes of members
@@ -65,6 +66,7 @@ func Open(cfg Config) (*Store, error) {
 	s.readBatcher = limit.NewBatcher[*pb.RequestOp, readResult](maxReadKeys, maxReadBatches)
 	s.account, s.dns = newAccount(s.cfg), resolver.Get("dns")
 	s.members.Store(new([]*member))
+	s.nextProbe.Store(newSharedProbe())
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.close = sync.OnceFunc(s.closeOnce)
 	if to, err := cfg.parseEndpoint(cfg.Endpoints[0]); err == nil && to.secure {

@@ -18,7 +18,8 @@ type Client struct {
 	rng        *rand.Rand
 	network    Network
 	clock      clock
-	generation int // the Memory.generation that this client has accepted
+	jumped     chan struct{} // closed and replaced by Jump
+	generation int           // the Memory.generation that this client has accepted
 
 	elected   cluster.Instant // the last Memory.electedAt that this client has noticed
 	noticedAt cluster.Instant // when it noticed that election, by its own clock
@@ -57,7 +58,23 @@ func (c *Client) Drift(rate float64) {
 
 // Jump advances the clock, as happens when a machine resumes from a suspend.
 func (c *Client) Jump(by time.Duration) {
-	c.store.withLock(func(cluster.Instant) { c.clock.shown = c.clock.shown.Add(by) })
+	c.store.withLock(func(cluster.Instant) {
+		c.clock.shown = c.clock.shown.Add(by)
+		close(c.jumped)
+		c.jumped = make(chan struct{})
+	})
+}
+
+// SleepUntil is a cluster.Config.SleepUntil on the node's clock. It returns early after a Jump.
+func (c *Client) SleepUntil(ctx context.Context, until cluster.Instant) {
+	c.store.mu.Lock()
+	left, jumped := until.Sub(c.clock.at(c.store.Now())), c.jumped
+	c.store.mu.Unlock()
+	select {
+	case <-time.After(left * 100 / 101): // the clock may run fast
+	case <-jumped:
+	case <-ctx.Done():
+	}
 }
 
 // Grant implements cluster.Store. It refuses an id that already exists.

@@ -89,6 +89,7 @@ func (m *Memory) Client(name string) *Client {
 		store:      m,
 		rng:        rand.New(rand.NewPCG(m.seed, h.Sum64())),
 		clock:      clock{real: bootInstant, shown: bootInstant, rate: 1},
+		jumped:     make(chan struct{}),
 		generation: m.generation,
 		ttls:       map[cluster.LeaseID]time.Duration{},
 	}

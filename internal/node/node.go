@@ -64,19 +64,20 @@ type Node struct {
 	metrics  *metrics.Metrics
 	access   *server.Access
 
-	store     control.Backend
-	clock     func() cluster.Instant
-	etcd      *lease.Store  // nil in memory
-	topics    *eventlog.Log // nil in memory
-	publisher *eventlog.Publisher
-	book      *state.Book
-	control   *control.Client
-	api       *control.Client // for HTTP requests, which don't wait for etcd
-	reporter  *control.Reporter
-	history   *history.History
-	locker    *cluster.Locker
-	schedules *schedule.Group
-	snapshots *snapshotView
+	store      control.Backend
+	clock      func() cluster.Instant
+	sleepUntil func(context.Context, cluster.Instant) // on clock; nil with a store in memory
+	etcd       *lease.Store                           // nil in memory
+	topics     *eventlog.Log                          // nil in memory
+	publisher  *eventlog.Publisher
+	book       *state.Book
+	control    *control.Client
+	api        *control.Client // for HTTP requests, which don't wait for etcd
+	reporter   *control.Reporter
+	history    *history.History
+	locker     *cluster.Locker
+	schedules  *schedule.Group
+	snapshots  *snapshotView
 
 	runners    map[string]cluster.Runner
 	singletons singletons
@@ -209,7 +210,7 @@ func (n *Node) openStore(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	n.store, n.clock = n.etcd, lease.Boottime
+	n.store, n.clock, n.sleepUntil = n.etcd, lease.Boottime, lease.SleepUntil
 	if n.cfg.WaitForEtcd != nil || n.cfg.SkipCheck {
 		return nil
 	}
@@ -238,7 +239,7 @@ func (n *Node) newLocker() *cluster.Locker {
 	return cluster.NewLocker(cluster.LockerConfig{
 		Node: n.ID(), Store: n.store, Clock: n.clock, TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, StopBudget: n.cfg.StopTimeout,
 		Exit: n.exitFenced, OutliveNaps: n.cfg.NewLeaseReporter == nil, NewGuard: n.newLeaseReporter,
-		ReadPosition: n.store.ReadPosition,
+		SleepUntil: n.sleepUntil, ReadPosition: n.store.ReadPosition,
 		Follow: func(ctx context.Context, below string, after int64, out chan<- cluster.Batch) error {
 			return n.store.FollowRange(ctx, lease.Range{Below: below, Few: true, After: after}, out)
 		},

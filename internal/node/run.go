@@ -84,7 +84,7 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 		perLease = n.etcd.ClaimsPerLease(context.Background())
 	}
 	return cluster.New(cluster.Config{
-		Self: self, Store: n.history.WrapStore(n.store), Runners: n.runners, Clock: n.clock,
+		Self: self, Store: n.history.WrapStore(n.store), Runners: n.runners, Clock: n.clock, SleepUntil: n.sleepUntil,
 		TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, DrainTimeout: n.cfg.DrainTimeout, Abort: n.closed, Judge: checkLiveness,
 		StopBudget: n.cfg.StopTimeout, ClaimsPerLease: perLease, Guard: n.newLeaseReporter(), Exit: n.exitFenced, Begin: n.beginRun,
 		StopGrace:   n.cfg.StopGrace,

@@ -28,6 +28,11 @@ var lockMutants = []mutant{
 		test:  "TestLockDeadline", output: `has no deadline`,
 	},
 	{
+		rule: "A lock's function that outlives its trust ends the process.", broken: "the watchdog rests beyond a deadline",
+		edits: []edit{{"trust.go", "		until = min(until, l.deadline().Add(-t.timing.stop))\n", ""}},
+		test:  "TestMissedLockDeadlineEndsTheProcess", output: `the process has not ended`,
+	},
+	{
 		rule: "A waiter has no deadline.", broken: "a frozen waiter is killed",
 		edits: []edit{{"trust.go", "!l.lost.Load() && t.lockPath == nil)", "!l.lost.Load())"}},
 		test:  "TestLockDeadline", output: `a deadline for a waiter`,
