@@ -49,7 +49,7 @@ var leaseMutants = []mutant{
 	},
 	{
 		rule: "ListChanges reports that changes were compacted.", broken: "a listing replaces the compacted changes",
-		edits: []edit{{"lease/watch.go", "keys.after != 0 && ", "false && "}},
+		edits: []edit{{"lease/watch.go", "keys.changesOnly && ", "false && "}},
 		in:    "lease", test: "TestListChanges", output: `after a compaction`,
 	},
 	{
