@@ -22,8 +22,8 @@ func (r *Resource) listSaved(ctx context.Context) ([]state.Record, error) {
 	return slices.DeleteFunc(found, func(record state.Record) bool { return !strings.HasPrefix(record.Name, control.SavedDir) }), err
 }
 
-// readOwnValue returns the value that the resource has saved under a name. Its Rev is 0 if there is none. The first call
-// of a run also ends the grace period of a prune.
+// readOwnValue returns the value that the resource has saved under a name. Its Rev is 0 if there is none. The first
+// call of a run also ends the grace period of a prune.
 func (r *Resource) readOwnValue(ctx context.Context, name string) (state.Record, error) {
 	record, err := r.runState.Read(ctx, control.SavedDir+name)
 	isOlder := record.Rev != 0 && record.Rev < r.claim.SpecRev

@@ -57,10 +57,10 @@ type stratum struct {
 // fewer of them have to move.
 //
 // Among equals, every beginning of the order is a fair sample of the kinds, since an idle webhook relieves a node less
-// than a websocket. Within a kind, the longest held goes first, so that recently moved resources stay. The i-th of n has
-// the rank (i + offset) / n, with an offset between 0 and 1. For 4 webhooks and 2 websockets, with offsets of 0.5, the
-// ranks are 1/8, 3/8, 5/8, 7/8 and 2/8, 6/8. The offset is a hash, so that a rare kind gets its share on average even if
-// each node gives only one resource. It changes with the members, and is the same in every view.
+// than a websocket. Within a kind, the longest held goes first, so that recently moved resources stay. The i-th of n
+// has the rank (i + offset) / n, with an offset between 0 and 1. For 4 webhooks and 2 websockets, with offsets of 0.5,
+// the ranks are 1/8, 3/8, 5/8, 7/8 and 2/8, 6/8. The offset is a hash, so that a rare kind gets its share on average
+// even if each node gives only one resource. It changes with the members, and is the same in every view.
 func (v *view) sortForMoving(me *peer) []*slot {
 	strata := map[stratum][]*slot{}
 	for s := range me.held.all() {

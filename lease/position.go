@@ -22,8 +22,8 @@ func (s *Store) ReadPosition(ctx context.Context, q cluster.PositionQuery) (clus
 	return position, s.wrapError("read the queue of a lock", s.diagnoseRange(ctx, err, keys))
 }
 
-// readPosition is one attempt of ReadPosition. etcd sorts the whole queue to find the key ahead. Without values, it does that
-// in its index, so the value and the lease of that key are read afterwards.
+// readPosition is one attempt of ReadPosition. etcd sorts the whole queue to find the key ahead. Without values, it
+// does that in its index, so the value and the lease of that key are read afterwards.
 func (s *Store) readPosition(ctx context.Context, keys keyRange, q cluster.PositionQuery) (cluster.Position, error) {
 	ahead := &pb.RangeRequest{
 		Key: keys.first, RangeEnd: keys.end, Revision: q.At, MaxCreateRevision: q.Created - 1, KeysOnly: true,
