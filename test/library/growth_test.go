@@ -36,7 +36,7 @@ func sentBytes(t *testing.T, e *etcdtest.Server) int {
 	return int(sent)
 }
 
-// Two processes take turns to queue. A turn takes about 1 kB, and 12 kB if each waiter is sent the whole queue.
+// Two processes take turns to queue. A turn takes about 1 kB, and over 4 kB if waiters follow the whole queue.
 func TestALongLockQueueKeepsItsOrderAndItsCost(t *testing.T) {
 	t.Parallel()
 	const waiters = 100
