@@ -24,7 +24,8 @@ type revisionProbe struct {
 	err      error
 }
 
-// runProbes reads the revision immediately and then periodically, and sends each result to probes, until ctx ends.
+// runProbes reads the revision immediately, periodically, and after each value from demands, which may be nil. It sends
+// each result to probes, until ctx ends.
 //
 // A probe that has timed out is followed by a late probe, which runs beside the next ones and has lateProbeTimeout. An
 // etcd that takes a little longer than the request timeout for every read would otherwise cost all leases, whatever
@@ -32,7 +33,7 @@ type revisionProbe struct {
 //
 // A follower that probes less often than Config.FreshEvery takes the result of another's probe instead, if one succeeds
 // shortly before its own is due. So the probes of the control range serve all ranges of a node.
-func (s *Store) runProbes(ctx context.Context, every time.Duration, probes chan<- revisionProbe) {
+func (s *Store) runProbes(ctx context.Context, every time.Duration, demands <-chan struct{}, probes chan<- revisionProbe) {
 	var late sync.WaitGroup
 	defer late.Wait()
 	send := func(p revisionProbe) {
@@ -51,6 +52,16 @@ func (s *Store) runProbes(ctx context.Context, every time.Duration, probes chan<
 		send(p)
 		return p
 	}
+	late.Go(func() {
+		for demands != nil {
+			select {
+			case <-demands:
+				probe(s.readHeader)
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
 	for ctx.Err() == nil {
 		began := time.Now()
 		if errors.Is(probe(s.readHeader).err, context.DeadlineExceeded) {
@@ -104,23 +115,6 @@ func (s *Store) awaitHeader(ctx context.Context) (*pb.ResponseHeader, error) {
 	defer cancel()
 	answer, err := s.readRangeFrom(ctx, s.preferred.Load(), s.newHeaderRequest())
 	return answer.GetHeader(), err
-}
-
-// probeOnDemand sends a probe to probes after each value from demands, until ctx ends.
-func (s *Store) probeOnDemand(ctx context.Context, demands <-chan struct{}, probes chan<- revisionProbe) {
-	for {
-		select {
-		case <-demands:
-		case <-ctx.Done():
-			return
-		}
-		began, at := time.Now(), Boottime()
-		header, err := s.readHeader(ctx)
-		select {
-		case probes <- revisionProbe{at, time.Since(began), header.GetRevision(), header.GetRaftTerm(), header.GetMemberId(), err}:
-		case <-ctx.Done():
-		}
-	}
 }
 
 // handleProbe delivers a freshness batch if the watch has reached the revision of p. Otherwise it queues p and requests

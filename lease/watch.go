@@ -245,10 +245,7 @@ func (f *follower) watch(ctx context.Context) error {
 
 	results, probes := make(chan watchResult), make(chan revisionProbe)
 	running.Go(func() { receiveWatch(ctx, remote, results) })
-	running.Go(func() { f.s.runProbes(ctx, f.keys.freshInterval, probes) })
-	if f.keys.probe != nil {
-		running.Go(func() { f.s.probeOnDemand(ctx, f.keys.probe, probes) })
-	}
+	running.Go(func() { f.s.runProbes(ctx, f.keys.freshInterval, f.keys.probe, probes) })
 	w := &watchSession{follower: f, remote: remote, token: token, running: &running, behind: make(chan int64)}
 	defer func() { w.listing.wait() }()
 	defer cancel()
