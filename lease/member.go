@@ -43,6 +43,10 @@ type member struct {
 	stream *keepaliveStream // nil before the first renewal
 }
 
+// flowWindow is how many bytes etcd may send ahead of the reader, enough for 100 MiB/s at a round trip of 10 ms. Without
+// a fixed size, gRPC measures the bandwidth with a ping and its answer after nearly every response.
+const flowWindow = 1 << 20
+
 // newMember returns a member for endpoint that is not connected yet.
 func (s *Store) newMember(endpoint string) (*member, error) {
 	to, err := s.cfg.parseEndpoint(endpoint)
@@ -62,6 +66,7 @@ func (s *Store) newMember(endpoint string) (*member, error) {
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: s.cfg.PingEvery, Timeout: s.cfg.PingTimeout}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<31 - 1)),
 		grpc.WithDisableServiceConfig(),
+		grpc.WithStaticStreamWindowSize(flowWindow), grpc.WithStaticConnWindowSize(flowWindow),
 	}, s.cfg.DialOptions...)
 	m.dial = func(onHandshake func(string), more ...grpc.DialOption) (*connection, error) {
 		return newConnection("dns:///"+to.address, transport, slices.Concat(options, more), onHandshake)
