@@ -30,9 +30,9 @@ const (
 // the returned event has all the valid parts.
 func ReadJSON(body []byte) (events.Event, error) {
 	var e events.Event
-	var members map[string]json.RawMessage
 	var syntax *json.SyntaxError
-	switch err := json.Unmarshal(body, &members); {
+	members, err := scan.DecodeMembers(body)
+	switch {
 	case errors.As(err, &syntax):
 		return e, fmt.Errorf("the event is not valid JSON: %w", err)
 	case err != nil: // not wrapped, because it names Go types

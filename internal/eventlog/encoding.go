@@ -30,7 +30,7 @@ func encodeEvent(e events.Event) ([]byte, error) {
 	if err := scan.CheckDepth(e.Data); err != nil && cloudevent.IsJSONType(e.ContentType) && json.Valid(e.Data) {
 		return nil, fmt.Errorf("%w: its data %w", events.ErrInvalid, err)
 	}
-	b := []byte(`{"specversion":"1.0"`)
+	b := append(make([]byte, 0, len(e.Data)+256), `{"specversion":"1.0"`...) // usually enough for the attributes
 	for _, a := range []struct{ name, value string }{
 		{"id", e.OwnID},
 		{"type", e.Type},
@@ -59,8 +59,8 @@ func encodeEvent(e events.Event) ([]byte, error) {
 		b = appendMember(b, "time", e.Time.UTC().Format(time.RFC3339Nano))
 	}
 	if !e.Published.IsZero() {
-		own, _ := json.Marshal(drmMetadata{e.Published.UTC()}) // the current time always encodes
-		b = append(append(b, `,"`+memberDRM+`":`...), own...)
+		b = e.Published.UTC().AppendFormat(append(b, `,"`+memberDRM+`":{"published":"`...), time.RFC3339Nano)
+		b = append(b, `"}`...)
 	}
 	b = append(b, '}')
 	if !utf8.Valid(b) {
@@ -82,8 +82,7 @@ func appendMember(b []byte, name, value string) []byte {
 	if value == "" {
 		return b
 	}
-	text, _ := json.Marshal(value) // a string always encodes
-	return append(append(append(append(b, `,"`...), name...), `":`...), text...)
+	return scan.AppendText(append(append(append(b, `,"`...), name...), `":`...), value)
 }
 
 // appendData appends the data of e: JSON unchanged, other text as a string, anything else in base64.
@@ -160,11 +159,6 @@ func isEnvelope(members map[string]json.RawMessage) bool {
 
 // memberDRM is the member in which drm stores its own metadata. It is not a valid extension name.
 const memberDRM = "_drm"
-
-// drmMetadata is the value of memberDRM.
-type drmMetadata struct {
-	Published time.Time `json:"published"`
-}
 
 // admittedEnd ends the value of an event that backpressure has admitted. It has a fixed place, after the time in
 // memberDRM, so that the index needn't parse each event.

@@ -69,27 +69,29 @@ func (s *server) publishBatch(w http.ResponseWriter, r *http.Request, body []byt
 	response.WriteTo(w) //nolint:errcheck // fails only if the client is gone
 }
 
-// anyValue accepts any JSON value, and takes no memory.
-type anyValue struct{}
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (*anyValue) UnmarshalJSON([]byte) error { return nil }
-
-// splitBatch returns the elements of a batch. It counts them before it allocates anything for them.
+// splitBatch returns the elements of a batch, which are slices of body. It counts them before it allocates anything.
 func splitBatch(body []byte) ([]json.RawMessage, error) {
-	var counted []anyValue
-	err := json.Unmarshal(body, &counted)
-	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return nil, badRequest("read the batch: it is not a JSON array: %v", syntax)
-	} else if err != nil { // not shown, because it names Go types
+	if !scan.Valid(body) {
+		return nil, badRequest("read the batch: it is not a JSON array: %v", json.Unmarshal(body, new(struct{})))
+	}
+	first := scan.AfterSpace(body, 0)
+	if body[first] == 'n' { // null, as Go encodes an empty list
+		return nil, nil
+	} else if body[first] != '[' {
 		return nil, badRequest("read the batch: it is not a JSON array")
 	}
-	if len(counted) > maxBatchEvents {
-		return nil, httpError{http.StatusRequestEntityTooLarge, fmt.Sprintf("the batch has %d elements, and the limit is %d; split it", len(counted), maxBatchEvents)}
+	count := 0
+	for range scan.Parts(body, first) {
+		count++
 	}
-	elements := make([]json.RawMessage, 0, len(counted))
-	err = json.Unmarshal(body, &elements)
-	return elements, err
+	if count > maxBatchEvents {
+		return nil, httpError{http.StatusRequestEntityTooLarge, fmt.Sprintf("the batch has %d elements, and the limit is %d; split it", count, maxBatchEvents)}
+	}
+	elements := make([]json.RawMessage, 0, count)
+	for part := range scan.Parts(body, first) {
+		elements = append(elements, body[part.From:part.To:part.To])
+	}
+	return elements, nil
 }
 
 // publishPart returns a receipt for each element of part, which begins at the index first of its batch. It publishes
