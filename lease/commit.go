@@ -19,7 +19,25 @@ import (
 )
 
 // Commit executes ops in one transaction. See cluster.Store. Invalid ops also cause cluster.ErrRefused.
-func (s *Store) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.Answer, err error) {
+func (s *Store) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	return s.commit(ctx, ops, func() (cluster.Answer, error) {
+		if len(ops) >= minFlatOps {
+			if answer, err := s.commitAll(ctx, ops); err != nil || answer.Results != nil {
+				return answer, err
+			}
+		}
+		return s.commitEach(ctx, ops)
+	})
+}
+
+// CommitAll is like Commit, but applies all ops or none. In the second case the answer has no Results: a guard has
+// failed, an op reads, or ops have more than cluster.MaxCommit guards.
+func (s *Store) CommitAll(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	return s.commit(ctx, ops, func() (cluster.Answer, error) { return s.commitAll(ctx, ops) })
+}
+
+// commit checks ops, calls send to execute them, and explains its error.
+func (s *Store) commit(ctx context.Context, ops []cluster.Op, send func() (cluster.Answer, error)) (answer cluster.Answer, err error) {
 	if len(ops) == 0 {
 		return cluster.Answer{}, nil
 	}
@@ -36,10 +54,7 @@ func (s *Store) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.An
 		answered(answer, err)
 	}()
 	seen := s.restore.highestRevision()
-	answer, done, err := s.commitAll(ctx, ops)
-	if err == nil && !done {
-		answer, err = s.commitEach(ctx, ops)
-	}
+	answer, err = send()
 	if isNoSpace(err) {
 		s.recordAlarm(s.alarmFromError(err))
 		answer, err = s.resolveNoSpace(ctx, ops, seen, err)
@@ -48,12 +63,12 @@ func (s *Store) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.An
 }
 
 // commitAll tries ops as one flat transaction, which applies all of them if all guards hold and none otherwise. The
-// guards nearly always hold, and a flat transaction costs etcd less than a nested one for each op. It sends nothing,
-// and returns done == false, if there are too few ops to gain from this or they don't fit into a flat transaction.
-func (s *Store) commitAll(ctx context.Context, ops []cluster.Op) (answer cluster.Answer, done bool, err error) {
+// guards nearly always hold, and a flat transaction costs etcd less than a nested one for each op. It sends nothing if
+// ops don't fit into a flat transaction. The answer has Results only if ops were applied.
+func (s *Store) commitAll(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 	needsNesting := func(op cluster.Op) bool { return len(op.Read) > 0 || op.Path == "" }
-	if len(ops) < minFlatOps || slices.ContainsFunc(ops, needsNesting) {
-		return cluster.Answer{}, false, nil
+	if slices.ContainsFunc(ops, needsNesting) {
+		return cluster.Answer{}, nil
 	}
 	request := &pb.TxnRequest{}
 	for i, op := range ops {
@@ -62,14 +77,14 @@ func (s *Store) commitAll(ctx context.Context, ops []cluster.Op) (answer cluster
 		}
 		s.addOp(request, op)
 		if len(request.Compare) > cluster.MaxCommit {
-			return cluster.Answer{}, false, nil
+			return cluster.Answer{}, nil
 		}
 	}
 	response, err := s.sendTxn(ctx, request)
 	if err != nil || !response.Succeeded {
-		return cluster.Answer{}, false, err
+		return cluster.Answer{}, err
 	}
-	return cluster.Answer{Rev: response.Header.Revision, Results: slices.Repeat([]cluster.Result{{Done: true}}, len(ops))}, true, nil
+	return cluster.Answer{Rev: response.Header.Revision, Results: slices.Repeat([]cluster.Result{{Done: true}}, len(ops))}, nil
 }
 
 // minFlatOps is the number of ops from which a combined request is worth the risk of needing a second one.

@@ -30,15 +30,16 @@ type publisherStore interface {
 
 // Publisher writes events to the store. It is safe for concurrent use.
 type Publisher struct {
-	store  publisherStore
-	leases *leasePool // nil in memory
+	store     publisherStore
+	leases    *leasePool // nil in memory
+	unordered *newEvents // for the batches whose IDs don't ascend; nil in memory
 
 	trimmed, mayReadIDs recentAnswer
 }
 
 // NewPublisher returns a Publisher. It needs neither Run nor Close.
 func NewPublisher(store *lease.Store) *Publisher {
-	return &Publisher{store: store, leases: newLeasePool(store)}
+	return &Publisher{store: store, leases: newLeasePool(store), unordered: makeNewEvents(store)}
 }
 
 // NewMemoryPublisher returns a Publisher for the store of drmtest. Its events never expire.
@@ -73,29 +74,59 @@ func (p *Publisher) Publish(ctx context.Context, es []events.Event) []events.Rec
 		drafts = append(drafts, d)
 	}
 	if len(drafts) > 1 {
-		drafts = p.precheck(ctx, drafts)
+		drafts = p.precheck(ctx, p.commitNew(ctx, drafts))
 	}
-	var group []*draft
 	var alarm error
-	size, guards, last := 0, 0, map[string]string{}
-	flush := func() {
-		alarm = p.commitDrafts(ctx, group, alarm)
-		group, size, guards = nil, 0, 0
-		clear(last)
+	for len(drafts) > 0 {
+		n := new(request).add(drafts)
+		alarm, drafts = p.commitDrafts(ctx, drafts[:n], alarm), drafts[n:]
 	}
-	for _, d := range drafts {
-		// Up to MaxCommit guards, the store can send a flat transaction. A draft has no more operations than guards.
-		// The events of one request share a revision and are ordered by ID, so an ID out of order starts a new request.
-		if guards+len(d.guards()) > cluster.MaxCommit || size+len(d.value) > maxRequestBytes || d.path <= last[d.topic] || last[d.claimPath] != "" {
-			flush()
-		}
-		group, size, guards, last[d.topic] = append(group, d), size+len(d.value), guards+len(d.guards()), d.path
-		if d.claimPath != "" {
-			last[d.claimPath] = d.path
-		}
-	}
-	flush()
 	return receipts
+}
+
+// commitNew writes the first drafts for as long as their ids are new, and returns the rest. A batch that can fill its
+// requests doesn't wait for those of others.
+func (p *Publisher) commitNew(ctx context.Context, drafts []*draft) []*draft {
+	if p.unordered == nil || drafts[0].needsLease {
+		return drafts
+	}
+	var first request
+	if first.add(drafts); first.isCutByOrder {
+		return p.unordered.commit(ctx, drafts)
+	}
+	return makeNewEvents(p.unordered.store).commit(ctx, drafts)
+}
+
+// request collects the drafts of one transaction.
+type request struct {
+	drafts       []*draft
+	size, guards int
+	written      map[string]bool // by path
+	isCutByOrder bool            // the next draft would have fitted, but its ID is out of order
+}
+
+// add adds the first drafts of a batch, as many as fit, and returns their number. An empty request takes at least one.
+//
+// Up to MaxCommit guards, the store can send a flat transaction. A draft has no more operations than guards. The events
+// of a request share a revision and are ordered by ID, so an ID out of order must go into the next request.
+func (r *request) add(drafts []*draft) int {
+	if r.written == nil {
+		r.written = map[string]bool{}
+	}
+	last := map[string]string{} // the path of the batch's last draft, by topic
+	for i, d := range drafts {
+		size, guards := r.size+len(d.value), r.guards+len(d.guards())
+		if len(r.drafts) > 0 && (guards > cluster.MaxCommit || size > maxRequestBytes || r.written[d.path] || r.written[d.claimPath]) {
+			return i
+		}
+		if d.path < last[d.topic] {
+			r.isCutByOrder = true
+			return i
+		}
+		r.drafts, r.size, r.guards = append(r.drafts, d), size, guards
+		last[d.topic], r.written[d.path], r.written[d.claimPath] = d.path, true, d.claimPath != ""
+	}
+	return len(drafts)
 }
 
 // lastIDTime is the timestamp in the last ID that this process generated.
@@ -354,7 +385,7 @@ func (d *draft) recordExisting(existing, own *events.Event) {
 	case !sameEvent(existing, own, d.hasGeneratedTime):
 		d.receipt.Err = fmt.Errorf("publish event %s: %w; use a different id, or none", d.receipt.ID, events.ErrConflict)
 		d.receipt.Found = *existing
-	case !d.maybeWritten:
+	case !d.maybeWritten || !existing.Published.Equal(own.Published):
 		d.receipt.Duplicate = true
 	}
 }
