@@ -69,6 +69,7 @@ type Log struct {
 	cachedBytes int64              // their total size
 	totals      totals
 	window      fetchWindow
+	wakeups     wakeups
 
 	listed     []cluster.Record // the pages of an incomplete listing
 	listingRev int64
@@ -87,6 +88,7 @@ func Open(store *lease.Store, o Options) *Log {
 		store: store, log: o.Log, maxBytes: o.Memory,
 		started: make(chan struct{}), stopped: make(chan struct{}), probe: make(chan struct{}, 1), revChanged: make(chan struct{}),
 		topics: map[string]*topic{}, globs: map[*Feed]struct{}{}, window: newFetchWindow(),
+		wakeups: wakeups{due: map[*Feed]struct{}{}},
 	}
 }
 
@@ -141,6 +143,7 @@ func (l *Log) applyBatch(b cluster.Batch) {
 			}
 		}
 	}
+	l.wakeFeeds()
 	l.rev = b.Rev
 	close(l.revChanged)
 	l.revChanged = make(chan struct{})
@@ -403,7 +406,7 @@ func (l *Log) applyPut(r cluster.Record) {
 	}
 	for f, s := range t.subscriptions {
 		f.topics.include(s, e)
-		f.notify()
+		l.wakeups.due[f] = struct{}{}
 	}
 }
 
