@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/urgency"
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 )
@@ -21,6 +22,8 @@ const (
 	// connectDelay is how long a write waits for requests that have just begun to connect, to store their intents too.
 	// Until the first has connected, it also waits for as long as it would for other outcomes.
 	connectDelay = 20 * time.Millisecond
+	// idleAfter is the time since its last transaction from which a webhook counts as idle.
+	idleAfter = 100 * time.Millisecond
 )
 
 // writer stores the lane's changes in the ledger, one transaction at a time on another goroutine. Changes made
@@ -44,6 +47,7 @@ type writer struct {
 	hasStoredIntent bool // a transaction of this run has stored an intent
 
 	busy         bool     // a transaction is in progress
+	isLazy       bool     // it may wait for others, so its duration is not that of etcd
 	writing      batch    // stored by that transaction
 	settled      []string // refs of the events to acknowledge after it
 	refusal      error    // the last value from refusals
@@ -139,6 +143,10 @@ func (w *writer) flush(now time.Time) {
 		w.acknowledge(txn.settled)
 		return
 	}
+	ctx := w.claim.Held
+	if w.isLazy = w.mayWaitForOthers(now); w.isLazy {
+		ctx = urgency.WithLow(ctx)
+	}
 	w.busy, w.settled, w.hasNewResult, w.startedAt = true, txn.settled, false, now
 	if txn.hasCursor {
 		w.writing, w.pending = w.pending, batch{}
@@ -148,7 +156,7 @@ func (w *writer) flush(now time.Time) {
 		answers, w.answers = w.answers, nil
 	}
 	w.group.Go(func() {
-		err := w.retryWhileRefused(func() error { return w.runState.Write(w.claim.Held, txn.changes...) })
+		err := w.retryWhileRefused(func() error { return w.runState.Write(ctx, txn.changes...) })
 		for _, a := range answers {
 			if err == nil {
 				err = w.retryWhileRefused(func() error { return w.runState.Answer(w.claim.Held, a) })
@@ -156,6 +164,13 @@ func (w *writer) flush(now time.Time) {
 		}
 		w.results <- err
 	})
+}
+
+// mayWaitForOthers reports whether the next transaction may wait to share another resource's request to etcd. It may if
+// it has only the intents of an idle webhook. Nothing is sent meanwhile, so the wait leaves no more events in doubt.
+func (w *writer) mayWaitForOthers(now time.Time) bool {
+	hasOnlyIntents := len(w.pending.intents) > 0 && len(w.pending.intents) == len(w.lane.active) && len(w.pending.outcomes)+len(w.answers) == 0
+	return hasOnlyIntents && w.lane.numQueued() == 0 && now.Sub(w.startedAt) >= idleAfter
 }
 
 // retryWhileRefused repeats a write that etcd refuses, as it does while it is full. Nothing is sent meanwhile. Only
@@ -191,7 +206,9 @@ func (w *writer) finish(err error) error {
 	if len(w.refusals) > 0 {
 		<-w.refusals // from an earlier try of this transaction
 	}
-	w.lastDuration = time.Since(w.startedAt)
+	if !w.isLazy {
+		w.lastDuration = time.Since(w.startedAt)
+	}
 	return nil
 }
 

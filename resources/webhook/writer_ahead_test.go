@@ -61,3 +61,28 @@ func TestWhichWritesAreDeferred(t *testing.T) {
 		}
 	}
 }
+
+// Only intents may wait for another resource's request: an outcome that waits would be in doubt after a crash.
+func TestWhichWritesWaitForOthers(t *testing.T) {
+	now := time.Now()
+	for name, test := range map[string]struct {
+		change func(*writer)
+		want   bool
+	}{
+		"idle":         {func(*writer) {}, true},
+		"outcome":      {func(w *writer) { w.addResult(attemptResult{delivery: &delivery{mayLeave: true}}) }, false},
+		"open request": {func(w *writer) { w.lane.active["other"] = &delivery{} }, false},
+		"answer":       {func(w *writer) { w.addAnswer(state.Ask{}) }, false},
+		"backlog":      {func(w *writer) { w.lane.queue = []*delivery{{}} }, false},
+		"recent write": {func(w *writer) { w.startedAt = now.Add(-idleAfter / 2) }, false},
+		"no intent":    {func(w *writer) { w.pending.intents, w.lane.active = nil, nil }, false},
+	} {
+		w, d := newAheadWriter(t)
+		w.lane.queue, w.lane.active[d.ref] = nil, d
+		w.addIntent(&intentGate{delivery: d})
+		test.change(w)
+		if got := w.mayWaitForOthers(now); got != test.want {
+			t.Errorf("%s: the write may wait is %t; want %t", name, got, test.want)
+		}
+	}
+}

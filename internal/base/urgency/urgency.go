@@ -2,7 +2,7 @@
 //
 //   - A lease renewal on which no resource or lock depends. Package lease takes any other renewal as a sign that the
 //     process holds something, and then replaces its connections to etcd in a hurry.
-//   - The write of a cursor, which package state may delay briefly so that it shares a request with others.
+//   - The write of a cursor or an intent, which package state may delay briefly so that it shares a request.
 package urgency
 
 import "context"
