@@ -90,6 +90,7 @@ func (r *round) finish() error {
 	if r.requestedDelay >= polling.Long {
 		r.record.Until = r.out.startedAt.UTC().Truncate(time.Second).Add(r.requestedDelay)
 	}
+	r.out.feed.ShareWrite()
 	if err := r.out.deliverAndRecord(*r.record); err != nil || r.out.known == nil || continues {
 		return err
 	}

@@ -239,6 +239,10 @@ func (f *Feed) Flush() error {
 	return f.buffer.Flush()
 }
 
+// ShareWrite lets a single queued message share its write with those of other feeds. That makes the Flush after it take
+// up to a millisecond longer.
+func (f *Feed) ShareWrite() { f.buffer.ShareWrite() }
+
 // Linger waits up to sink.batch.linger after a batch of n messages, so that the next batch can accumulate at the
 // source.
 func (f *Feed) Linger(n int) { f.buffer.Sink.Linger(f.ctx, n, nil) }

@@ -159,18 +159,14 @@ func (b *Buffer[T]) Note(g Gap) {
 // claim ends first. It must not be called concurrently.
 func (b *Buffer[T]) Flush() error {
 	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.lone != nil && len(b.queue) == 0 && !b.delivering { // it usually needs no delivery
+		b.awaitFlushed(b.sendCtx.Done())
+	}
 	b.startDelivery()
 	if b.delivering && (len(b.queue) > 0 || !b.wantsMore) {
-		flushed := make(chan struct{})
-		b.flushed = flushed
-		if b.findSinkError() != nil {
-			b.reportCondition()
-		}
-		b.mu.Unlock()
-		<-flushed
-		b.mu.Lock()
+		b.awaitFlushed(nil)
 	}
-	defer b.mu.Unlock()
 	if !b.closed {
 		return nil
 	}
@@ -178,6 +174,21 @@ func (b *Buffer[T]) Flush() error {
 		return err
 	}
 	return errClosed
+}
+
+// awaitFlushed waits until b.flushed or ended is closed. The caller holds b.mu, which is released meanwhile.
+func (b *Buffer[T]) awaitFlushed(ended <-chan struct{}) {
+	flushed := make(chan struct{})
+	b.flushed = flushed
+	if b.findSinkError() != nil {
+		b.reportCondition()
+	}
+	b.mu.Unlock()
+	defer b.mu.Lock()
+	select {
+	case <-flushed:
+	case <-ended:
+	}
 }
 
 // enqueue appends e to the queue, and ends the linger if a batch is complete or the buffer is over half full.

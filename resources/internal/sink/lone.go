@@ -30,13 +30,24 @@ type loneMessage[T any] struct {
 	ended    chan struct{} // closed by finishLone; nil unless a delivery is waiting
 }
 
-// findGroup returns the writeGroup for a message that is being pushed, or nil if the message needs a delivery. The
-// caller holds b.mu.
-func (b *Buffer[T]) findGroup() *writeGroup {
-	if b.delivering || b.lone != nil || len(b.queue) > 0 || b.sendErr != nil || b.pastErr != nil || b.heldBytes > maxGroupBytes {
-		return nil
+// maySendLone reports whether a message that is being pushed may be a lone one. The caller holds b.mu.
+func (b *Buffer[T]) maySendLone() bool {
+	return len(b.queue) == 0 && b.spec != nil && b.spec.admits(minGroupedMessages, minGroupedBytes)
+}
+
+// ShareWrite sends the queue as a lone message, if it has just one. It is for a Buffer without limits, which delivers
+// nothing before Flush, and whose next message is not due within groupInterval.
+func (b *Buffer[T]) ShareWrite() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.queue) == 1 && b.queue[0].gap == nil && !b.closed && b.sendLone(&b.queue[0]) {
+		b.queue = nil
 	}
-	if b.spec == nil || !b.spec.admits(minGroupedMessages, minGroupedBytes) {
+}
+
+// findGroup returns the writeGroup for the Buffer's only message, or nil if that needs a delivery. The caller holds b.mu.
+func (b *Buffer[T]) findGroup() *writeGroup {
+	if b.delivering || b.lone != nil || b.sendErr != nil || b.pastErr != nil || b.heldBytes > maxGroupBytes {
 		return nil
 	}
 	if batch := b.Sink.spec.Batch; batch.Linger > 0 || batch.Max == 1 {
@@ -49,8 +60,12 @@ func (b *Buffer[T]) findGroup() *writeGroup {
 	return target.findGroup()
 }
 
-// sendLone passes the item of e to group. The caller holds b.mu.
-func (b *Buffer[T]) sendLone(group *writeGroup, e *element[T]) {
+// sendLone passes the item of e to its writeGroup, and returns false if it has none. The caller holds b.mu.
+func (b *Buffer[T]) sendLone(e *element[T]) bool {
+	group := b.findGroup()
+	if group == nil {
+		return false
+	}
 	l := &loneMessage[T]{group: group, element: *e}
 	l.ctx, l.target, l.message = b.openSendContext(), b.Sink.target, b.owner.Origin()
 	b.fillMessage(&l.message, &l.element)
@@ -62,6 +77,7 @@ func (b *Buffer[T]) sendLone(group *writeGroup, e *element[T]) {
 	})
 	b.lone = l
 	group.add(&l.groupEntry)
+	return true
 }
 
 // finishLone settles l, or puts it back into the queue if err is not nil. Only the first call for l has an effect.
@@ -88,6 +104,9 @@ func (b *Buffer[T]) finishLone(l *loneMessage[T], err error) {
 	b.announceRoom()
 	b.setFlag(&b.lagging, b.lagging && b.delivering)
 	b.owner.Sent(b.seq)
+	if !b.delivering {
+		wakeWaiters(&b.flushed)
+	}
 }
 
 // awaitLone returns when the Buffer has no lone message. If ctx ends first, the message counts as undelivered.

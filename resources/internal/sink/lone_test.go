@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -114,6 +115,47 @@ func TestSlowFeedsShareAWriteInOrder(t *testing.T) {
 		out.expectWrites(t, "a1;", "b1;c1;", "b2;b3;")
 		b.expectStatus(t, control.StateConnected, 3)
 		c.expectStatus(t, control.StateConnected, 1)
+	})
+}
+
+// flushShared pushes messages to a new feed without limits, as a poll does, and returns the result of its Flush.
+func flushShared(held context.Context, t *testing.T, set *Set, messages ...string) (*slowFeed, chan error) {
+	f, flushed := &slowFeed{held: &clocked.Context{Context: held}, settled: make(chan uint64, 100)}, make(chan error, 1)
+	f.dropped = map[string]int{}
+	f.buffer.Open(set, readSpec(t, rawStdout), nil, cluster.Claim{Held: f.held}, f)
+	f.push(messages...)
+	f.buffer.ShareWrite()
+	go func() { flushed <- f.buffer.Flush() }()
+	synctest.Wait()
+	return f, flushed
+}
+
+// Flush returns only when the message is written, also after a broken write, or when the claim has ended.
+func TestPollsShareAWrite(t *testing.T) {
+	playBlockedWrite(t, func(t *testing.T, out *steppedStdout, a, _, _ *slowFeed) {
+		held, endClaim := context.WithCancel(t.Context())
+		b, flushedB := flushShared(t.Context(), t, a.buffer.Sink.set, "b1")
+		c, flushedC := flushShared(t.Context(), t, a.buffer.Sink.set, "c1")
+		d, flushedD := flushShared(held, t, a.buffer.Sink.set, "d1")
+		time.Sleep(lagLimit)
+		synctest.Wait()
+		b.expectStatus(t, control.StateSinkBlocked, 0)
+		endClaim()
+		if err := <-flushedD; !errors.Is(err, context.Canceled) || d.sent.Load() != 0 {
+			t.Errorf("after the end of the claim, Flush returned %v with %d settled", err, d.sent.Load())
+		}
+		out.room <- len("a1;")
+		out.room <- len("b1;c")
+		if err := <-flushedB; err != nil || b.sent.Load() != 1 {
+			t.Errorf("Flush returned %v with %d settled, want 1", err, b.sent.Load())
+		}
+		if synctest.Wait(); len(flushedC) > 0 {
+			t.Error("Flush returned after half of the message")
+		}
+		out.expectWrites(t, "a1;", "b1;c", ";c1;")
+		if err := <-flushedC; err != nil || c.sent.Load() != 1 {
+			t.Errorf("Flush returned %v with %d settled, want 1", err, c.sent.Load())
+		}
 	})
 }
 

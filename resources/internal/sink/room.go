@@ -89,8 +89,7 @@ func (b *Buffer[T]) tryPush(ctx context.Context, e *element[T]) (room chan struc
 	}
 	b.addItem(size, cost)
 	b.setFlag(&b.full, b.full && (!b.overBudget || b.isOverHalfFull())) // other buffers may have freed memory
-	if group := b.findGroup(); group != nil {
-		b.sendLone(group, e)
+	if b.maySendLone() && b.sendLone(e) {
 		return nil, nil
 	}
 	b.enqueue(e)
