@@ -42,6 +42,7 @@
 //	lane.go                  the queue, the ordering, and which event is next
 //	lane_settle.go           what follows from an outcome: done, a retry or a dead letter
 //	lane_doubt.go            events in doubt, the results of probes, and the events that block others
+//	lane_dead.go             the index of the dead letters
 //	lane_ask.go              what an operator's request changes
 //	lane_selection.go        changes of the selection, notes, and withheld events
 //	lane_loss.go             gaps, and events that were deleted while they waited
@@ -86,6 +87,7 @@
 //
 //	operator.go              the inspection and control of a webhook from outside its run
 //	operator_plan.go         which events a replay or a drop affects
+//	operator_names.go        the search for events by id, topic/id or ref
 //	operator_ask.go          whether a webhook can answer, and how a plan reaches its holder
 //	sample.go                drm validate --sample
 package webhook
