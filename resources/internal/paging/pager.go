@@ -54,7 +54,9 @@ func (p *Plan) Begin(cursor string, began time.Time, hidden *secrets.Set) (pg *P
 	if err != nil {
 		return nil, &polling.Trouble{State: control.StateBackingOff, Err: fmt.Errorf("poll: %w", err)}
 	}
-	pg.current, pg.visited = pg.first, map[uint64]int{pg.hashRequest(&pg.first): 1}
+	if pg.current = pg.first; p.pageType != None {
+		pg.visited = map[uint64]int{pg.hashRequest(&pg.first): 1}
+	}
 	return pg, nil
 }
 

@@ -73,7 +73,10 @@ func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
 		defer disconnect()
 		err = x.run(ctx)
 	}
-	if cause := fence.Cause(ctx); cause != nil && (err != nil || !x.outlastsStop()) {
+	if err == nil && x.outlastsStop() {
+		return x.answer, nil
+	}
+	if cause := fence.Cause(ctx); cause != nil {
 		return nil, cause
 	}
 	if err != nil {
