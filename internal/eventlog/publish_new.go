@@ -25,7 +25,8 @@ type newEvents struct {
 
 // newBatch is a batch in a newEvents, whose mutex guards it and its drafts until left is closed.
 type newBatch struct {
-	drafts []*draft // not written yet
+	ctx    context.Context // the caller's; its Err may check a run's trust deadline
+	drafts []*draft        // not written yet
 	left   chan struct{}
 }
 
@@ -35,7 +36,7 @@ func makeNewEvents(store *lease.Store) *newEvents {
 
 // commit writes drafts, which need no lease, until a request fails for any reason or ctx ends. It returns the rest.
 func (n *newEvents) commit(ctx context.Context, drafts []*draft) []*draft {
-	b := &newBatch{drafts: drafts, left: make(chan struct{})}
+	b := &newBatch{ctx: ctx, drafts: drafts, left: make(chan struct{})}
 	n.mu.Lock()
 	n.batches = append(n.batches, b)
 	n.mu.Unlock()
@@ -48,7 +49,7 @@ func (n *newEvents) commit(ctx context.Context, drafts []*draft) []*draft {
 			n.remove(b)
 			n.mu.Unlock()
 		case n.turn <- struct{}{}:
-			n.commitNext(ctx, b)
+			n.commitNext(b)
 			<-n.turn
 		}
 	}
@@ -63,10 +64,15 @@ func (n *newEvents) remove(b *newBatch) {
 }
 
 // commitNext sends the next events of all batches in one request, unless the caller's own batch has ended.
-func (n *newEvents) commitNext(ctx context.Context, own *newBatch) {
+func (n *newEvents) commitNext(own *newBatch) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if ctx.Err() != nil || !slices.Contains(n.batches, own) {
+	for _, b := range slices.Clone(n.batches) {
+		if b.ctx.Err() != nil {
+			n.remove(b)
+		}
+	}
+	if !slices.Contains(n.batches, own) {
 		return
 	}
 	var r request
@@ -79,7 +85,7 @@ func (n *newEvents) commitNext(ctx context.Context, own *newBatch) {
 	}
 	ops := draftOps(r.drafts, 0)
 	n.mu.Unlock()
-	answer, err := n.store.CommitAll(ctx, ops)
+	answer, err := n.store.CommitAll(own.ctx, ops)
 	n.mu.Lock()
 	isDone := err == nil && answer.Results != nil
 	for _, b := range slices.Clone(n.batches) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/testing/clocked"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/lease"
@@ -133,6 +134,18 @@ func TestCallerLeavesASharedRequestAlone(t *testing.T) {
 	expectInOrder(t, receipts[0])
 	if err := receipts[1][199].Err; !errors.Is(err, context.Canceled) {
 		t.Errorf("the last event of the caller that has left: got %v; want its cancellation", err)
+	}
+}
+
+// A run that resumes from a pause is past its trust deadline before any timer has cancelled its context.
+func TestNoCallerWritesForAFencedOne(t *testing.T) {
+	t.Parallel()
+	p, fenced := newTrimmedPublisher(t, func(string) {}), &clocked.Context{Context: testContext(t)}
+	fenced.Over.Store(true)
+	receipts := publishTogether(t, p, []context.Context{testContext(t), fenced}, descendingEvents("orders", "a", 10), descendingEvents("orders", "b", 10))
+	expectInOrder(t, receipts[0])
+	if own, other := receipts[1][0], receipts[0][0]; own.At.Rev == other.At.Rev {
+		t.Errorf("the fenced caller's event was written together with another's, at %v", own.At)
 	}
 }
 
