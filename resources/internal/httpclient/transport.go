@@ -47,7 +47,7 @@ func newTransport(d *dialer, configure func(*http.Transport)) *transport {
 }
 
 // RoundTrip implements http.RoundTripper for the request of an exchange. It returns when the response headers have
-// arrived. It avoids a connection that has been silent since maxSilence before.
+// arrived. It first retires a connection on which an earlier request has heard nothing for maxSilence.
 func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.URL.Scheme != "https" {
 		return t.Transport.RoundTrip(req)
