@@ -29,7 +29,7 @@ func runOn[E any](source string, env E) (any, error) {
 
 func parseLazily(t testing.TB, text string) lazyDataEnv {
 	t.Helper()
-	data, err := lazy.ParseJSON([]byte(text), 0)
+	data, err := lazy.ParseJSON([]byte(text), len(text))
 	if err != nil {
 		t.Fatal(err)
 	}
