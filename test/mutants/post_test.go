@@ -14,7 +14,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A request is sent at most once.", broken: "an unanswered request is resent on another connection",
-		edits: []edit{{"resources/internal/httpclient/exchange.go", "if sent && !wasClosedIdle || !unprocessed && !state.reused ||", "if !unprocessed && !state.reused ||"}},
+		edits: []edit{{"resources/internal/httpclient/exchange.go", "if sent && !wasClosedIdle ||", "if sent && wasClosedIdle ||"}},
 		in:    "resources/webhook", test: "TestKeptConnectionDies", output: `verdict 1, .* want 3`,
 	},
 	{
