@@ -97,7 +97,7 @@ func Try(ctx context.Context, in Input) ([]*Step, error) {
 		return nil, fmt.Errorf("the kind %s can't be tried on a sample; these can: %s", in.Key.Kind, strings.Join(slices.Sorted(maps.Keys(drivers)), ", "))
 	}
 	r := &Run{
-		Input: in, Book: state.New(emptyStore{}, state.Options{}), RequestType: "request", Unknown: []string{"secret"},
+		Input: in, Book: state.New(state.EmptyStore{}, state.Options{}), RequestType: "request", Unknown: []string{"secret"},
 		seen: map[string]bool{}, hadValue: map[string]bool{}, suspects: map[string]*expr.Evaluation{},
 	}
 	r.Samples = slices.Clone(in.Samples)
