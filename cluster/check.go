@@ -154,12 +154,17 @@ func (l *Loop) runChecks(batch []*specCheck, ended <-chan struct{}) {
 
 // callCheck validates a spec's shared fields and calls its kind's Check. It may be called from any goroutine.
 func (l *Loop) callCheck(key Key, spec []byte) error {
-	_, err := ReadShared(spec)
-	runner := l.cfg.Runners[key.Kind]
-	if runner == nil {
-		return cmp.Or(err, errUnknownKind)
+	if runner := l.cfg.Runners[key.Kind]; runner != nil {
+		return callback.Call("Check", func() error { return CheckSpec(runner, spec) })
 	}
-	return cmp.Or(callback.Call("Check", func() error { return runner.Check(spec) }), err)
+	_, err := ReadShared(spec)
+	return cmp.Or(err, errUnknownKind)
+}
+
+// CheckSpec validates the fields of a spec that belong to r's kind, and then those that all kinds share.
+func CheckSpec(r Runner, spec []byte) error {
+	_, err := ReadShared(spec)
+	return cmp.Or(r.Check(spec), err)
 }
 
 // applyVerdicts records verdicts, and applies each as soon as the earlier ones on its resource are applied.

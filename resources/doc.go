@@ -4,7 +4,7 @@
 // Each folder is one kind, and speaks only its protocol. What the kinds share is in internal, from the top down:
 //
 //	polls         paging, polling, stream
-//	messages      pipeline, sink, notice
+//	messages      pipeline, kindenv, sink, notice
 //	clients       httpclient, natsconn, natslog, redisconn, tokens
 //	connections   egress, pacing, fence, pool
 //	specs         expr, lazy, placeholder, relink, httpx, sample

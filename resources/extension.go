@@ -20,11 +20,7 @@ import (
 	"github.com/drm-cluster/drm/metrics/rates"
 	"github.com/drm-cluster/drm/resources/httppoll"
 	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/natsconn"
-	"github.com/drm-cluster/drm/resources/internal/pacing"
-	"github.com/drm-cluster/drm/resources/internal/polling"
-	"github.com/drm-cluster/drm/resources/internal/redisconn"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/sink"
 	"github.com/drm-cluster/drm/resources/redis"
 	"github.com/drm-cluster/drm/resources/trim"
@@ -74,35 +70,29 @@ func (o Options) newExtension(env node.Env) node.Extension {
 		specs.AllowVariables(o.SecretEnv...)
 	}
 	var ext node.Extension
-	var backlogs func() map[string]int
-	counted, burst := metrics.AddKinds(env.Metrics, Names()), &footprint.Burst{}
 	if env.Etcd != nil {
-		ext, backlogs = o.newTopicExtension(env), env.Topics.Backlogs
+		ext = o.newTopicExtension(env)
 	}
-	ext.Rates = rates.New(env.Node, backlogs)
-	if env.Etcd != nil {
-		counted.CollectBacklog(func() int { return env.Topics.Unread() + ext.Rates.SumStreamBacklogs() })
+	meter := o.addMetrics(env, &ext)
+	etcd, nodes := newEtcdAddresses(env.Etcd, env.Log), newNodeAddresses(env.APIs, env.Log)
+	guard := &egress.Guard{
+		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, Store: etcd.current, Nodes: nodes.withPort,
+		Descriptors: readDescriptorLimit(env.Log), Meter: meter,
 	}
-	ext.Rates.MessageKinds = []string{httppoll.Kind, redis.Kind, webhook.Kind, websocket.Kind}
-	ext.QueuedKinds = ext.Rates.MessageKinds
-	if len(o.ResourceMetrics) > 0 {
-		ext.Observers = append(ext.Observers, metrics.CollectResources(env.Metrics.Registry(), o.ResourceMetrics, ext.Rates))
-	}
-	meter := counted.Meter()
-	countConnect := meter.Connects
-	meter.Rates = ext.Rates
-	meter.Connects = func(kind, result string) { // on a busy machine, connects follow the starts by seconds
-		countConnect(kind, result)
-		burst.Count()
-	}
-	e := o.newDependencies(env, meter, ext.TopicFull)
-	all := newRunners(e)
+	shared := kindenv.New(kindenv.Config{
+		Node: env.Node, Agent: "drm/" + env.Version, Origin: webhookOrigin(env.Etcd),
+		Etcd: env.Etcd, Topics: env.Topics, Book: env.Book, Publish: env.Publish,
+		TopicFull: ext.TopicFull, WorkingNodes: func() int { return env.Stats().Working }, Runners: env.Runners, Guard: guard,
+		Stdout: o.Stdout, Receive: o.Receive, ReceiveBatch: o.ReceiveBatch, Dir: o.SinkDir,
+		Meter: meter, Log: slog.New(logs.Limit(env.Log.Handler())),
+	})
+	guard.FreeDescriptors = shared.Clients.CloseKept
+	all := newRunners(shared)
 	if env.Etcd == nil {
 		all[webhook.Kind], all[trim.Kind] = etcdOnlyRunner{all[webhook.Kind]}, etcdOnlyRunner{all[trim.Kind]}
 	}
-	ext.Runners, ext.Send, ext.Token = all, all[websocket.Kind].(*websocket.Runner).Send, e.clients.Tokens.Token
-	ext.Observers = append(ext.Observers, ext.Rates.Observe, burst.Observe)
-	ext.Services = append(ext.Services, ext.Rates.Run, burst.Run, func(context.Context) error { e.etcd.startRefresh(); return nil })
+	ext.Runners, ext.Send, ext.Token = all, all[websocket.Kind].(*websocket.Runner).Send, shared.Clients.Tokens.Token
+	ext.Services = append(ext.Services, func(context.Context) error { etcd.startRefresh(); return nil })
 	if o.Receive != nil || o.ReceiveBatch != nil {
 		check := newReceiveCheck(env)
 		ext.Labels = map[string]string{cluster.ReceiveLabel: "true"}
@@ -116,16 +106,42 @@ func (o Options) newExtension(env node.Env) node.Extension {
 		}
 	}
 	ext.Close = func() {
-		defer e.etcd.close()
-		defer e.nodes.close()
-		e.clients.Close()
+		defer etcd.close()
+		defer nodes.close()
+		shared.Clients.Close()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		if err := e.sinks.Close(ctx); err != nil {
+		if err := shared.Sinks.Close(ctx); err != nil {
 			env.Log.Warn("close sinks", "err", err)
 		}
 	}
 	return ext
+}
+
+// addMetrics adds the kinds' series and rates to a node's extension, and returns the Meter that updates them.
+func (o Options) addMetrics(env node.Env, ext *node.Extension) metrics.Meter {
+	var backlogs func() map[string]int
+	counted, burst := metrics.AddKinds(env.Metrics, Names()), &footprint.Burst{}
+	if env.Etcd != nil {
+		backlogs = env.Topics.Backlogs
+		counted.CollectBacklog(func() int { return env.Topics.Unread() + ext.Rates.SumStreamBacklogs() })
+	}
+	ext.Rates = rates.New(env.Node, backlogs)
+	ext.Rates.MessageKinds = []string{httppoll.Kind, redis.Kind, webhook.Kind, websocket.Kind}
+	ext.QueuedKinds = ext.Rates.MessageKinds
+	if len(o.ResourceMetrics) > 0 {
+		ext.Observers = append(ext.Observers, metrics.CollectResources(env.Metrics.Registry(), o.ResourceMetrics, ext.Rates))
+	}
+	ext.Observers = append(ext.Observers, ext.Rates.Observe, burst.Observe)
+	ext.Services = append(ext.Services, ext.Rates.Run, burst.Run)
+	meter := counted.Meter()
+	countConnect := meter.Connects
+	meter.Rates = ext.Rates
+	meter.Connects = func(kind, result string) { // on a busy machine, connects follow the starts by seconds
+		countConnect(kind, result)
+		burst.Count()
+	}
+	return meter
 }
 
 // newTopicExtension returns the part of the extension that reads the event log, and so needs etcd.
@@ -140,33 +156,15 @@ func (o Options) newTopicExtension(env node.Env) node.Extension {
 	}
 }
 
-// newDependencies creates the clients, egress guard, rate limits and sinks that all runners share.
-func (o Options) newDependencies(env node.Env, meter metrics.Meter, topicFull func(context.Context, string) error) dependencies {
+// readDescriptorLimit returns the number of open files at which resources get no more connections, or 0 for no limit.
+func readDescriptorLimit(log *slog.Logger) int {
 	files, err := descriptors.Read()
 	if err != nil {
-		env.Log.Warn("the open file limit is unknown, so no files are reserved for etcd", "err", err)
+		log.Warn("the open file limit is unknown, so no files are reserved for etcd", "err", err)
 	} else if files.Limit > 0 {
-		env.Log.Info("the open file limit bounds the connections of resources", "connections", files.Resources, "limit", files.Limit)
+		log.Info("the open file limit bounds the connections of resources", "connections", files.Resources, "limit", files.Limit)
 	}
-	etcd, nodes := newEtcdAddresses(env.Etcd, env.Log), newNodeAddresses(env.APIs, env.Log)
-	egressGuard := &egress.Guard{
-		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, Store: etcd.current, Nodes: nodes.withPort,
-		Descriptors: files.Resources, Meter: meter,
-	}
-	e := dependencies{
-		origin: webhookOrigin(env.Etcd), userAgent: "drm/" + env.Version, store: env.Etcd, topics: env.Topics, book: env.Book, egressGuard: egressGuard,
-		budgets: pacing.NewBudgets(func() int { return env.Stats().Working }, meter),
-		clients: httpclient.NewClients(egressGuard), dialer: redisconn.NewDialer(egressGuard),
-		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), allRunners: env.Runners, etcd: etcd, nodes: nodes, publish: env.Publish,
-	}
-	egressGuard.FreeDescriptors = e.clients.CloseKept
-	e.nats = natsconn.New(natsconn.Options{Guard: egressGuard, Name: e.userAgent + " " + env.Node, Log: e.log})
-	e.pulls = polling.NewSet(polling.Options{Clients: e.clients, Budgets: e.budgets, Agent: e.userAgent, Meter: meter, Log: e.log})
-	e.sinks = sink.NewSet(sink.Options{
-		Stdout: o.Stdout, Receive: o.Receive, ReceiveBatch: o.ReceiveBatch, Clients: e.clients, NATS: e.nats, Redis: e.dialer, Dir: o.SinkDir,
-		Publish: env.Publish, Full: topicFull, Meter: meter,
-	})
-	return e
+	return files.Resources
 }
 
 // receiveCheck runs on a node with a Receive callback, and warns about each node that runs the built-in kinds without

@@ -2,8 +2,19 @@ package resources
 
 import (
 	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
 
+	"github.com/drm-cluster/drm/resources/httppoll"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/sample"
+	"github.com/drm-cluster/drm/resources/redis"
+	"github.com/drm-cluster/drm/resources/source"
+	"github.com/drm-cluster/drm/resources/webhook"
+	"github.com/drm-cluster/drm/resources/websocket"
 )
 
 // SampleInput is the input of TrySample.
@@ -18,7 +29,26 @@ const (
 	SampleWarning = sample.Warning
 )
 
-// TrySample runs saved responses or messages through a spec, for drm validate --sample.
+// samplers has the function that drives each kind through the samples of its Env.
+var samplers = map[string]func(context.Context, *kindenv.Env) error{
+	httppoll.Kind: httppoll.RunSample, redis.Kind: redis.RunSample, webhook.Kind: webhook.RunSample, websocket.Kind: websocket.RunSample,
+	source.Kind: func(ctx context.Context, env *kindenv.Env) error { return source.RunSample(ctx, env, offlineRunners) },
+}
+
+// TrySample runs saved responses or messages through a spec, for drm validate --sample, and returns what happened. The
+// error means that the kind takes no samples.
 func TrySample(ctx context.Context, in SampleInput) ([]*SampleStep, error) {
-	return sample.Try(ctx, in)
+	drive := samplers[in.Key.Kind]
+	if drive == nil {
+		return nil, fmt.Errorf("the kind %s can't be tried on a sample; these can: %s", in.Key.Kind, strings.Join(slices.Sorted(maps.Keys(samplers)), ", "))
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	config := kindenv.Offline()
+	config.Sample = sample.New(ctx, in)
+	var book sync.WaitGroup
+	book.Go(func() { _ = config.Book.Run(ctx) }) // it always returns nil
+	config.Sample.Fail(drive(ctx, kindenv.New(config)))
+	cancel()
+	book.Wait()
+	return config.Sample.Report(), nil
 }

@@ -5,17 +5,17 @@ import (
 	"embed"
 	"encoding/json"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strings"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/specs"
-	"github.com/drm-cluster/drm/resources/internal/sink"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // offlineRunners are runners without a node. They only validate specs, which needs neither etcd nor a network.
-var offlineRunners = newRunners(dependencies{sinks: sink.NewSet(sink.Options{Stdout: io.Discard})})
+var offlineRunners = newRunners(kindenv.New(kindenv.Offline()))
 
 // Names returns the names of the built-in kinds, sorted.
 func Names() []string { return slices.Sorted(maps.Keys(offlineRunners)) }
@@ -26,7 +26,7 @@ func Check(kind string, spec json.RawMessage) error {
 	if runner == nil {
 		return fmt.Errorf("unknown kind %q; the built-in kinds are %s", kind, strings.Join(Names(), ", "))
 	}
-	return checkSpec(runner, spec)
+	return cluster.CheckSpec(runner, spec)
 }
 
 // Schema returns the JSON Schema of a built-in kind's specs, with a description of each field.

@@ -15,7 +15,6 @@ import (
 	"github.com/drm-cluster/drm/cmd/drm/internal/terminal"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/specs"
-	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -32,7 +31,7 @@ func (p process) trySamples(ctx context.Context, reader *specfile.Reader, result
 	if len(wanted) != 1 {
 		return withExitCode(exitUsage, fmt.Errorf("--sample needs exactly one spec, but there are %d; name a file that has only one", len(wanted)))
 	}
-	in := resources.SampleInput{Key: wanted[0].Key, Spec: wanted[0].Spec, Kinds: kinds.Names(), Check: kinds.Check}
+	in := resources.SampleInput{Key: wanted[0].Key, Spec: wanted[0].Spec}
 	name := strings.TrimSuffix(filepath.Base(wanted[0].File), filepath.Ext(wanted[0].File))
 	if name == "-" || cluster.CheckID(name) != nil {
 		name = "sample"

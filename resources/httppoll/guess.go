@@ -24,7 +24,7 @@ func (g *guesses) add(field, format string, args ...any) {
 func (p *poller) reportGuesses(all guesses) {
 	for _, g := range all {
 		if !g.isRisky {
-			sample.From(p.ctx).Add(sample.Step{Type: "guess", Field: g.field, Text: g.text})
+			p.feed.Sample().Add(sample.Step{Type: "guess", Field: g.field, Text: g.text})
 			continue
 		}
 		p.feed.LogProblem("text may be garbled", fmt.Errorf("%s: %s", g.field, g.text), p.hasLoggedGuess)

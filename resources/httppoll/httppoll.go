@@ -41,7 +41,6 @@
 package httppoll
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -54,42 +53,22 @@ import (
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/state"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
-	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/paging"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/polling"
-	"github.com/drm-cluster/drm/resources/internal/sink"
 	"github.com/drm-cluster/drm/resources/internal/stream"
 )
 
 // Kind is the name of this kind in resource keys.
 const Kind = "http_poll"
 
-// Options holds the dependencies that a node's http_poll resources share. Pulls, Sinks and Book are required.
-type Options struct {
-	Pulls *polling.Set
-	Sinks *sink.Set
-	Book  *state.Book
-	Meter metrics.Meter
-	Log   *slog.Logger // nil disables logging
-
-	Notices *notice.Notifier // nil: notify has no effect
-}
-
 // Runner runs http_poll resources. It implements cluster.Runner.
-type Runner struct {
-	pulls *polling.Set
-	kind  pipeline.Kind
-}
+type Runner struct{ env *kindenv.Env }
 
 // New returns a Runner.
-func New(o Options) *Runner {
-	log := cmp.Or(o.Log, slog.New(slog.DiscardHandler))
-	return &Runner{pulls: o.Pulls, kind: pipeline.Kind{Sinks: o.Sinks, Book: o.Book, Meter: o.Meter, Log: log, Notices: o.Notices}}
-}
+func New(env *kindenv.Env) *Runner { return &Runner{env} }
 
 // Check implements cluster.Runner. It validates a spec without accessing files or the network.
 func (r *Runner) Check(raw json.RawMessage) error {
@@ -147,23 +126,22 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, cluster.Permanent(err)
 	}
-	p := &poller{ctx: ctx, spec: s, store: &store{spec: s, runState: r.kind.Book.Page(c), held: c.Held}}
+	p := &poller{ctx: ctx, spec: s, store: &store{spec: s, runState: r.env.Book.Page(c), held: c.Held}}
 	p.removals = paging.Removals[*entity]{Max: s.MaxRemoval, PageType: s.Pagination.Type, Owner: "poll", Noun: "entities"}
 	p.memory = footprint.NewReservation()
 	p.memory.Sink, p.memory.Host = nameSink(s, c.Spec)
 	p.store.sinkHash = shortHash(p.memory.Sink, s.Transform.String()+s.Filter.String())
-	if err := p.store.load(r.kind.Book, c); err != nil {
+	if err := p.store.load(r.env.Book, c); err != nil {
 		return nil, err
 	}
-	p.feed = r.kind.Open(ctx, c, pipeline.Config{
+	p.feed = pipeline.Open(ctx, r.env, c, pipeline.Config{
 		Sink: s.Sink, Notify: s.Notify, EmitGaps: s.EmitGaps, Rules: s.Control, Replays: true, QuotesText: true, HasGrace: true,
 		Address:      slog.String("url", s.Secrets.RedactURL(s.URL)),
 		IsReplaySure: func() bool { return s.isStream() || !s.Cursor.Extract.Empty() },
 	})
 	p.store.feed, p.stream, p.nameWarning = p.feed, p.newStream(c), CheckEventNames(c.Spec)
 	c.Report, c.Held = p.feed.Show, p.feed.DeliveryContext()
-	p.loop = r.pulls.Loop(ctx, &s.Spec, c, p.store.record.Last, p.stream)
-	p.loop.UseTokens(p.feed.Tokens)
+	p.loop = polling.NewLoop(ctx, r.env, &s.Spec, c, p.feed.Tokens, p.store.record.Last, p.stream)
 	p.loop.UseTriggers(p.store.runState)
 	return p, nil
 }

@@ -15,12 +15,8 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/metrics"
-	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/fence"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/pacing"
-	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 // State passes to the next holder: a 304 stays a 304, and delivered items are not repeated. A spec with a different
@@ -232,9 +228,7 @@ func TestRun(t *testing.T) {
 // host_limit.rate applies to the whole cluster: a node that sees two nodes uses half of it.
 func TestHostRate(t *testing.T) {
 	rig := newRig(t)
-	rig.pulls = polling.NewSet(polling.Options{
-		Clients: httpclient.NewClients(&egress.Guard{AllowLoopback: true}), Budgets: pacing.NewBudgets(func() int { return 2 }, metrics.Meter{}),
-	})
+	rig.env.Budgets = pacing.NewBudgets(func() int { return 2 }, rig.env.Meter)
 	s := serve(t, respondWith("same"))
 	h := rig.startPoller("a", s.spec(t, `, "host_limit": {"rate": "20/s"}`))
 	began := time.Now()

@@ -19,12 +19,8 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/metrics"
-	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
-	"github.com/drm-cluster/drm/resources/internal/pacing"
-	"github.com/drm-cluster/drm/resources/internal/polling"
-	"github.com/drm-cluster/drm/resources/internal/sink"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 func TestMain(m *testing.M) {
@@ -43,8 +39,6 @@ type rig struct {
 	store *lease.Store
 	keys  map[*poller]cluster.Key
 
-	budgets *pacing.Budgets
-
 	mu      sync.Mutex
 	out     bytes.Buffer
 	dropped map[string]int
@@ -60,13 +54,10 @@ func newRig(t testing.TB) *rig {
 		defer r.mu.Unlock()
 		r.dropped[reason] += n
 	}}
-	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
-	t.Cleanup(clients.Close)
-	r.budgets = pacing.NewBudgets(func() int { return 1 }, meter)
-	r.Runner = New(Options{
-		Pulls: polling.NewSet(polling.Options{Clients: clients, Budgets: r.budgets, Agent: "drm/test"}), Book: book, Meter: meter,
-		Sinks: sink.NewSet(sink.Options{Stdout: r, Clients: clients, Meter: meter}),
-	})
+	c := kindenv.Offline()
+	c.Guard.AllowLoopback, c.Book, c.Meter, c.Stdout, c.Agent = true, book, meter, r, "drm/test"
+	r.Runner = New(kindenv.New(c))
+	t.Cleanup(r.env.Clients.Close)
 	return r
 }
 
@@ -145,7 +136,7 @@ func pollOnce(h *poller) error { return h.loop.Poll(h.poll) }
 
 // endCooldown ends the wait after a 429.
 func (r *rig) endCooldown(h *poller) {
-	r.budgets.Cooldowns.End(httpx.HostOf(h.spec.URL), h.feed.Tokens.Secrets.HashCredentials())
+	r.env.Budgets.Cooldowns.End(httpx.HostOf(h.spec.URL), h.feed.Tokens.Secrets.HashCredentials())
 }
 
 // expectState checks the state of a resource and that its error contains wantText.

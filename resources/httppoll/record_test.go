@@ -94,7 +94,7 @@ func TestNewResourceUsesNoIDOfADeletedOne(t *testing.T) {
 func (r *rig) openEventSink() (countEvents func() int) {
 	var published int
 	publisher := eventlog.NewPublisher(r.store)
-	r.kind.Sinks = sink.NewSet(sink.Options{Stdout: r, Publish: func(ctx context.Context, all []events.Event) []events.Receipt {
+	r.env.Sinks = sink.NewSet(sink.Options{Stdout: r, Publish: func(ctx context.Context, all []events.Event) []events.Receipt {
 		receipts := publisher.Publish(ctx, all)
 		for _, receipt := range receipts {
 			if receipt.Err == nil && !receipt.Duplicate {

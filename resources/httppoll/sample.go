@@ -3,29 +3,18 @@ package httppoll
 import (
 	"context"
 	"errors"
-	"io"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/base/build"
 	"github.com/drm-cluster/drm/internal/specs"
-	"github.com/drm-cluster/drm/metrics"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/paging"
-	"github.com/drm-cluster/drm/resources/internal/polling"
 	"github.com/drm-cluster/drm/resources/internal/sample"
-	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
-func init() { sample.Register(Kind, runSample) }
-
-// runSample polls until a request finds no sample left, so that the report ends with the next request.
-func runSample(ctx context.Context, run *sample.Run) error {
-	pulls := polling.NewSet(polling.Options{
-		Clients: httpclient.NewClients(nil), Budgets: pacing.NewBudgets(func() int { return 1 }, metrics.Meter{}), Agent: "drm/" + build.Current().Version,
-	})
-	r := New(Options{Pulls: pulls, Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Book: run.Book})
-	p, err := r.newPoller(ctx, run.Claim)
+// RunSample polls until a request finds no sample left, so that the report ends with the next request.
+func RunSample(ctx context.Context, env *kindenv.Env) error {
+	run := env.Sample
+	p, err := New(env).newPoller(ctx, run.Claim)
 	if err != nil {
 		return err
 	}

@@ -98,7 +98,7 @@ func TestUnnamedEventIsLogged(t *testing.T) {
 		"both":    {"event in ['', 'message']", unnamed, 0},
 	} {
 		var log strings.Builder
-		rig.kind.Log = slog.New(slog.NewTextHandler(&log, nil))
+		rig.env.Log = slog.New(slog.NewTextHandler(&log, nil))
 		s := serve(t, keepOpen(sendEvents(c.events+"event: message\ndata: 9\n\n")))
 		stop := rig.startRun(rig.claim(name, s.spec(t, `, "stream": "sse", "filter": "`+c.filter+`"`)))
 		rig.awaitOutput(".*=9")
@@ -203,7 +203,7 @@ func TestGapOfAQuietStream(t *testing.T) {
 	t.Parallel()
 	rig, s := newRig(t), serve(t, keepOpen(sendEvents("event: hello\ndata: 1\n\n")))
 	var received atomic.Int32
-	rig.kind.Meter.Received = func(string) { received.Add(1) }
+	rig.env.Meter.Received = func(string) { received.Add(1) }
 	c := rig.claim("a", s.spec(t, `, "stream": "sse", "timeout": "1h", "filter": "event != 'hello'"`))
 	c.Change, c.LastRun = cluster.ChangeTakeover, time.Now()
 	rig.startRun(c)

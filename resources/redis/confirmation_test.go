@@ -3,14 +3,12 @@ package redis
 import (
 	"context"
 	"fmt"
-	"io"
-	"log/slog"
 	"strings"
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
-	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // A subscription that starts while the same channel is being unsubscribed becomes live on its own confirmation, not on
@@ -18,8 +16,7 @@ import (
 func TestConfirmationOutOfDate(t *testing.T) {
 	t.Parallel()
 	c := topic{modePubsub, "c"}
-	kind := &pipeline.Kind{Log: slog.New(slog.DiscardHandler), Sinks: sink.NewSet(sink.Options{Stdout: io.Discard})}
-	h := &feed{spec: &spec{}, out: kind.Open(t.Context(), cluster.Claim{Report: func(cluster.Condition) {}}, pipeline.Config{})}
+	h := &feed{spec: &spec{}, out: pipeline.Open(t.Context(), kindenv.New(kindenv.Offline()), cluster.Claim{Report: func(cluster.Condition) {}}, pipeline.Config{})}
 	after := &subscription{feed: h, topic: c}
 	h.subs, h.subCounts[subPending] = []*subscription{after}, 1
 	u := &hub{topics: map[topic][]*subscription{c: h.subs}, live: map[topic]bool{}}

@@ -53,9 +53,9 @@ func (r *Runner) newFeed(ctx context.Context, c cluster.Claim) (*feed, error) {
 		f.lost = &losses{}
 		config.OnLost = f.lost.add
 	}
-	f.out = r.kind.Open(ctx, c, config)
+	f.out = pipeline.Open(ctx, r.env, c, config)
 	f.claim.Spec = nil // already parsed
-	f.connector = f.out.NewConnector(&spec.Reconnect, c.Past)
+	f.connector = f.out.NewConnector(&r.servers, &spec.Reconnect, c.Past)
 	return f, nil
 }
 

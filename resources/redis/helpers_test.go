@@ -17,11 +17,9 @@ import (
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/leaktest"
 	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/metrics"
-	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/natsconn"
-	"github.com/drm-cluster/drm/resources/internal/redisconn"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
@@ -48,6 +46,9 @@ type node struct {
 func newNode(t *testing.T, book *state.Book) *node {
 	t.Helper()
 	n := &node{t: t, count: newCounts(), lines: map[string]chan map[string]any{}}
+	if book == nil {
+		book = statetest.Run(t, state.EmptyStore{})
+	}
 	n.runner = n.newRunner(book, n.write)
 	return n
 }
@@ -61,11 +62,11 @@ func (w writerFunc) Write(b []byte) (int, error) {
 }
 
 func (n *node) newRunner(book *state.Book, stdout writerFunc) *Runner {
-	egressGuard := &egress.Guard{AllowLoopback: true}
-	dialer := redisconn.NewDialer(egressGuard)
-	sinks := sink.NewSet(sink.Options{Stdout: stdout, Clients: httpclient.NewClients(egressGuard), Redis: dialer, NATS: natsconn.New(natsconn.Options{Guard: egressGuard})})
+	c := kindenv.Offline()
+	c.Guard.AllowLoopback, c.Book, c.Meter, c.Stdout = true, book, n.count.meter(), stdout
+	env := kindenv.New(c)
 	n.t.Cleanup(func() {
-		if err := sinks.Close(context.Background()); err != nil {
+		if err := env.Sinks.Close(context.Background()); err != nil {
 			n.t.Error(err)
 		}
 		for state, left := range n.count.connections {
@@ -74,8 +75,7 @@ func (n *node) newRunner(book *state.Book, stdout writerFunc) *Runner {
 			}
 		}
 	})
-	r := New(Options{Sinks: sinks, Book: book, Dialer: dialer, Meter: n.count.meter()})
-	return r
+	return New(env)
 }
 
 func (n *node) write(b []byte) {

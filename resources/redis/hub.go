@@ -75,7 +75,7 @@ func (f *feed) newHub(key hubKey) *hub {
 		condition: cluster.Condition{State: control.StateConnecting},
 	}
 	h.connector = pipeline.Connector{
-		Kind: &f.kind, Key: cluster.Key{Kind: Kind}, Reporter: h, Gauge: pipeline.NewGauge(&f.kind.Meter, Kind),
+		Env: f.env, Servers: &f.servers, Key: cluster.Key{Kind: Kind}, Reporter: h, Gauge: pipeline.NewGauge(&f.env.Meter, Kind),
 		Backoff: h.reconnect.Pauses(f.connector.Backoff.Failures),
 	}
 	go h.run(ctx)
@@ -199,7 +199,7 @@ func (h *hub) run(ctx context.Context) {
 
 // Log implements pipeline.Reporter.
 func (h *hub) Log(level slog.Level, message string, args ...any) {
-	h.kind.Log.With("kind", Kind, "server", h.target.String()).Log(context.Background(), level, message, h.secrets.HideArgs(args)...)
+	h.env.Log.With("kind", Kind, "server", h.target.String()).Log(context.Background(), level, message, h.secrets.HideArgs(args)...)
 }
 
 // Show implements pipeline.Reporter. It reports a lost connection to all current and future subscriptions. Each counts
@@ -305,7 +305,7 @@ func (h *hub) connect(ctx context.Context) *pipeline.Failure {
 
 // dial connects and checks with a PING that the server accepts the connection.
 func (h *hub) dial(ctx context.Context) (*redisconn.Conn, error) {
-	conn, err := h.dialer.DialAt(ctx, &h.target, h.hubKey.addr, time.Duration(h.ping.Timeout))
+	conn, err := h.env.Redis.DialAt(ctx, &h.target, h.hubKey.addr, time.Duration(h.ping.Timeout))
 	if err != nil {
 		return nil, err
 	}

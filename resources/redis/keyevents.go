@@ -124,7 +124,7 @@ func (f *feed) followMasters() {
 // masters are unknown, it keeps all subscriptions and reports the reason.
 func (f *feed) updateMasters(gap sink.Gap) {
 	k, askedAt := f.keyEvents, time.Now()
-	masters, err := f.dialer.Masters(f.ctx, &f.spec.Target)
+	masters, err := f.env.Redis.Masters(f.ctx, &f.spec.Target)
 	if f.ctx.Err() != nil {
 		return
 	}

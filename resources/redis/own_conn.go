@@ -87,7 +87,7 @@ func (f *feed) keepConnected(connCtx context.Context, use func(*ownConn) error) 
 // replied with, if any.
 func (f *feed) connectOnce(connCtx context.Context, at redirect, use func(*ownConn) error) (cause *pipeline.Failure, to redirect) {
 	dial := func(ctx context.Context) (*redisconn.Conn, error) {
-		return f.dialer.DialAt(ctx, &f.spec.Target, at.addr, time.Duration(f.spec.blockTimeout()+f.spec.Ping.Timeout))
+		return f.env.Redis.DialAt(ctx, &f.spec.Target, at.addr, time.Duration(f.spec.blockTimeout()+f.spec.Ping.Timeout))
 	}
 	cause = runConnection(f.ctx, &f.connector, &f.spec.Target, f.spec.ConnectLimit, dial, func(conn *redisconn.Conn) error {
 		defer context.AfterFunc(connCtx, func() { _ = conn.Close() })()

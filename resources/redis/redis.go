@@ -32,61 +32,30 @@ package redis
 import (
 	"context"
 	"encoding/json"
-	"log/slog"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/state"
-	"github.com/drm-cluster/drm/metrics"
-	"github.com/drm-cluster/drm/resources/internal/notice"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/pacing"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/pool"
 	"github.com/drm-cluster/drm/resources/internal/redisconn"
-	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Kind is the name of this kind in resource keys.
 const Kind = "redis"
 
-// Options holds the dependencies that all redis resources of a node share. Sinks and Book are required.
-type Options struct {
-	Sinks   *sink.Set
-	Book    *state.Book       // stores the stream cursors
-	Dialer  *redisconn.Dialer // if nil, created with the strictest egress guard
-	Budgets *pacing.Budgets   // if nil, the budgets of a single-node cluster
-	Meter   metrics.Meter
-	Log     *slog.Logger // nil disables logging
-
-	Notices *notice.Notifier // if nil, the notify field has no effect
-}
-
 // Runner runs redis resources. It implements cluster.Runner.
 type Runner struct {
-	kind   pipeline.Kind
-	dialer *redisconn.Dialer
-
-	hubs pool.Pool[hubKey, *hub]
+	env     *kindenv.Env
+	servers limit.Servers
+	hubs    pool.Pool[hubKey, *hub]
 }
 
 // New returns a Runner.
-func New(o Options) *Runner {
-	if o.Dialer == nil {
-		o.Dialer = redisconn.NewDialer(nil)
-	}
-	if o.Log == nil {
-		o.Log = slog.New(slog.DiscardHandler)
-	}
-	if o.Budgets == nil {
-		o.Budgets = pacing.NewBudgets(func() int { return 1 }, o.Meter)
-	}
-	return &Runner{
-		kind:   pipeline.Kind{Sinks: o.Sinks, Book: o.Book, Budgets: o.Budgets, Meter: o.Meter, Log: o.Log, Notices: o.Notices},
-		dialer: o.Dialer,
-	}
-}
+func New(env *kindenv.Env) *Runner { return &Runner{env: env} }
 
 // Check implements cluster.Runner. It validates a spec without accessing files or the network.
 func (r *Runner) Check(raw json.RawMessage) error {

@@ -6,22 +6,19 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/sample"
-	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
-func init() { sample.Register(Kind, runSample) }
-
-// runSample handles the messages of the samples as if the server had sent them.
-func runSample(ctx context.Context, run *sample.Run) error {
+// RunSample handles the messages of the samples as if the server had sent them.
+func RunSample(ctx context.Context, env *kindenv.Env) error {
+	run := env.Sample
 	messages, err := run.TakeMessages()
 	if err != nil {
 		return err
 	}
-	r := New(Options{Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Book: run.Book})
-	f, err := r.newFeed(ctx, run.Claim)
+	f, err := New(env).newFeed(ctx, run.Claim)
 	if err != nil {
 		return err
 	}

@@ -447,7 +447,7 @@ func TestStreamLingers(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
 	var writes atomic.Int64
-	w.node.runner = w.node.newRunner(w.node.runner.kind.Book, func(b []byte) {
+	w.node.runner = w.node.newRunner(w.node.runner.env.Book, func(b []byte) {
 		writes.Add(1)
 		w.node.write(b)
 	})

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // buildSpec returns the spec that a source with the given expression makes of an entry with the id a and the member x.
@@ -13,7 +14,7 @@ import (
 func buildSpec(t *testing.T, expression, x string) (spec, plain string, err error) {
 	t.Helper()
 	raw, _ := json.Marshal(map[string]string{"url": "https://example.com/", "kind": "custom", "spec": expression})
-	s, err := New(Options{Kinds: []string{"custom"}}).readSpec(raw)
+	s, err := newRunner(kindenv.Offline(), "custom").readSpec(raw)
 	if err != nil {
 		t.Fatalf("%s: %v", expression, err)
 	}

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
-	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -17,11 +16,7 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/metrics"
-	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/pacing"
-	"github.com/drm-cluster/drm/resources/internal/polling"
-	"github.com/drm-cluster/drm/resources/internal/sink"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/websocket"
 )
 
@@ -41,16 +36,12 @@ func newRig(t testing.TB) *rig {
 	t.Helper()
 	endpoints := etcdtest.Start(t).Endpoints()
 	store, book := statetest.Open(t, lease.Config{Endpoints: endpoints, RequestTimeout: time.Minute})
-	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
-	t.Cleanup(clients.Close)
 	r := &rig{t: t, store: store, endpoints: endpoints, shown: map[string]cluster.Condition{}, changes: map[string]int{}}
-	sockets := websocket.New(websocket.Options{Sinks: sink.NewSet(sink.Options{Stdout: os.Stdout})})
-	r.Runner = New(Options{
-		Pulls: polling.NewSet(polling.Options{Clients: clients, Budgets: pacing.NewBudgets(func() int { return 1 }, metrics.Meter{})}),
-		Book:  book, Kinds: []string{websocket.Kind, "webhook"},
-		Check: func(_ string, spec json.RawMessage) error { return sockets.Check(spec) },
-		Meter: metrics.Meter{Sourced: func(change string, n int) { r.changes[change] += n }},
-	})
+	c := kindenv.Offline()
+	c.Guard.AllowLoopback, c.Book = true, book
+	c.Meter = metrics.Meter{Sourced: func(change string, n int) { r.changes[change] += n }}
+	r.Runner = newRunner(c, websocket.Kind, "webhook")
+	t.Cleanup(r.env.Clients.Close)
 	return r
 }
 
@@ -176,4 +167,13 @@ func list(entries ...string) string {
 		entries[i] = fmt.Sprintf(`{"id": %q, "url": "wss://x.example/%s"}`, id, path)
 	}
 	return `{"data": [` + strings.Join(entries, ",") + `]}`
+}
+
+// newRunner returns a Runner that can list the given kinds, and checks their specs as those of websockets.
+func newRunner(c kindenv.Config, kinds ...string) *Runner {
+	env, builtIn := kindenv.New(c), map[string]cluster.Runner{}
+	for _, kind := range kinds {
+		builtIn[kind] = websocket.New(env)
+	}
+	return New(env, builtIn)
 }

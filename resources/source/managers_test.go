@@ -13,6 +13,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/resources/websocket"
 )
 
 // listWriter makes the websockets match specs, by id, in the way of one manager. It returns whether the manager has
@@ -123,7 +124,7 @@ func TestManagersAgree(t *testing.T) {
 func (r *rig) playScenario(t *testing.T, manager, steps string) string {
 	ctx, key := t.Context(), cluster.Key{Kind: "websocket", ID: rand.Text()}
 	c := control.New(control.Config{Store: control.NewStore(r.store, lease.Boottime), Kind: func(kind string) control.Kind {
-		return control.Kind{Check: func(spec json.RawMessage) error { return r.o.Check(kind, spec) }}
+		return control.Kind{Check: func(spec json.RawMessage) error { return r.builtIn[websocket.Kind].Check(spec) }}
 	}})
 	write, conflict := listWriters[manager](t, r, c), false
 	var before, after cluster.Record

@@ -41,7 +41,7 @@ func (rc *reconciler) readList(began time.Time, mayRepeat bool) (list *pass, err
 	list, rc.interrupted, rc.outcome.Asked = rc.interrupted, nil, 0
 	if list == nil {
 		list = &pass{desired: desiredSet{specs: map[cluster.Key]desiredSpec{}}}
-		list.pager, err = rc.spec.requests.Begin("", began, rc.hidden)
+		list.pager, err = rc.spec.requests.Begin("", began, rc.tokens.Secrets)
 	}
 	pagesBefore, entriesBefore, more := list.desired.Pages, len(list.desired.specs), true
 	for list.unread = nil; more && err == nil && list.desired.Pages-pagesBefore < cmp.Or(rc.spec.Pagination.MaxPages, pagesPerPoll); {

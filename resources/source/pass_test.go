@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // pagedList serves entries in pages of two. Each letter of ids is an entry.
@@ -233,7 +234,7 @@ func TestPaginationMistakes(t *testing.T) {
 		`"items": "filter(data.all, .on)", "pagination": {"type": "page", "param": "p"}`: "would end the list",
 		`"query": {"after": "${cursor}"}`:                                                "which a source lacks",
 	} {
-		err := New(Options{Kinds: []string{"websocket"}}).Check([]byte(`{"url": "https://a.example", "kind": "websocket", ` + fields + "}"))
+		err := newRunner(kindenv.Offline(), "websocket").Check([]byte(`{"url": "https://a.example", "kind": "websocket", ` + fields + "}"))
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v; want %s", fields, err, want)
 		}

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -84,7 +83,7 @@ func (rc *reconciler) listResources(owned map[cluster.Key]control.Mark, visit fu
 	}
 	for kind, prefix := range prefixes {
 		root := cluster.ResourcePath(cluster.Key{Kind: kind})
-		err := rc.o.Book.Store().List(rc.ctx, lease.Range{Below: root + prefix}, func(b cluster.Batch) error {
+		err := rc.env.Book.Store().List(rc.ctx, lease.Range{Below: root + prefix}, func(b cluster.Batch) error {
 			for _, r := range b.Records {
 				visit(cluster.Key{Kind: kind, ID: r.Path[len(root):]}, r)
 			}
@@ -112,12 +111,12 @@ var errForeign = errors.New("not owned by this source: the resource was put or c
 // checkSpec validates a listed spec. The Check of a custom kind may panic or hang, which must not crash or block the
 // source.
 func (rc *reconciler) checkSpec(kind string, spec []byte) error {
-	if slices.Contains(rc.o.Kinds, kind) {
-		return rc.o.Check(kind, spec)
+	if runner := rc.builtIn[kind]; runner != nil {
+		return cluster.CheckSpec(runner, spec)
 	}
 	ctx, cancel := limit.WithTimeout(rc.ctx, 5*time.Second, nil).FixDeadline()
 	defer cancel()
-	return callback.Await(ctx, "Check", func() error { return rc.o.Check(kind, spec) })
+	return callback.Await(ctx, "Check", func() error { return cluster.CheckSpec(rc.env.Runners()[kind], spec) })
 }
 
 // makePlan computes the edits from the list, the existing resources and the ownership records. It writes nothing, and
@@ -156,7 +155,7 @@ func (rc *reconciler) makePlan(list *pass, owner ownership) (*plan, error) {
 	for i := range p.remove {
 		marks[i] = &p.remove[i].Also
 	}
-	return p, control.LinkPruneMarks(rc.ctx, rc.o.Book.Store().Read, marks)
+	return p, control.LinkPruneMarks(rc.ctx, rc.env.Book.Store().Read, marks)
 }
 
 // addResource adds the edit or the problem of one resource to the plan. listed is zero if the resource is not listed.

@@ -11,14 +11,13 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/specs/secrets"
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/notice"
 	"github.com/drm-cluster/drm/resources/internal/paging"
 	"github.com/drm-cluster/drm/resources/internal/polling"
-	"github.com/drm-cluster/drm/resources/internal/sample"
 	"github.com/drm-cluster/drm/resources/internal/stream"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // reconciler holds the state of one source during one run. Its methods are called by one goroutine at a time.
@@ -31,7 +30,7 @@ type reconciler struct {
 	runState *state.Page
 
 	notices *notice.Watcher
-	hidden  *secrets.Set
+	tokens  *tokens.Cache
 	memory  footprint.Reservation // for the current page
 
 	interrupted *pass // to be continued by the next poll, or nil
@@ -51,12 +50,14 @@ func (r *Runner) newReconciler(ctx context.Context, c cluster.Claim) (*reconcile
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, cluster.Permanent(err)
 	}
-	h := &reconciler{Runner: r, ctx: ctx, claim: c, spec: s, runState: r.o.Book.Page(c)}
+	h := &reconciler{Runner: r, ctx: ctx, claim: c, spec: s, runState: r.env.Book.Page(c)}
 	h.claim.Spec, h.claim.Past = nil, nil // no longer needed
 	h.removals = paging.Removals[cluster.Key]{Max: s.MaxRemoval, PageType: s.Pagination.Type, Owner: "source", Noun: "resources"}
 	h.memory = footprint.NewReservation()
-	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
-	h.loop = r.o.Pulls.Loop(ctx, &s.Spec, c, polling.Last{}, &stream.Stream{Options: new(stream.Defaults()), Memory: &h.memory})
+	h.notices = r.env.Notices.Watch(ctx, &c, s.Notify)
+	h.tokens = tokens.NewCache(ctx, r.env.Book, c)
+	h.tokens.Rules, h.tokens.OnCheck = s.Control, func(_, refusal error) { h.notices.SetRefusal(refusal) }
+	h.loop = polling.NewLoop(ctx, r.env, &s.Spec, c, h.tokens, polling.Last{}, &stream.Stream{Options: new(stream.Defaults()), Memory: &h.memory})
 	return h, nil
 }
 
@@ -102,7 +103,7 @@ func (rc *reconciler) reconcile(list *pass) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	if run := sample.From(rc.ctx); run != nil {
+	if run := rc.env.Sample; run != nil {
 		recordPlan(run, p)
 		return p, nil
 	}
@@ -127,11 +128,11 @@ func (rc *reconciler) reconcile(list *pass) (*plan, error) {
 			}
 			p.problems = append(p.problems, problem{c.edits[i].Key, errConflict})
 		}
-		rc.o.Meter.Source(c.name, done)
+		rc.env.Meter.Source(c.name, done)
 		if err != nil {
 			return nil, err
 		}
 	}
-	rc.o.Meter.Source(metrics.SourceRefused, len(p.problems)+list.desired.moreInvalidIDs)
+	rc.env.Meter.Source(metrics.SourceRefused, len(p.problems)+list.desired.moreInvalidIDs)
 	return p, nil
 }

@@ -8,29 +8,24 @@ import (
 	"strings"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/base/build"
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/state"
-	"github.com/drm-cluster/drm/metrics"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/paging"
-	"github.com/drm-cluster/drm/resources/internal/polling"
 	"github.com/drm-cluster/drm/resources/internal/sample"
 )
 
-func init() { sample.Register(Kind, runSample) }
-
-// runSample polls until the samples are used up, in a cluster without resources.
-func runSample(ctx context.Context, run *sample.Run) error {
-	pulls := polling.NewSet(polling.Options{
-		Clients: httpclient.NewClients(nil), Budgets: pacing.NewBudgets(func() int { return 1 }, metrics.Meter{}), Agent: "drm/" + build.Current().Version,
-	})
-	rc, err := New(Options{Pulls: pulls, Book: run.Book, Kinds: run.Kinds, Check: run.Check}).newReconciler(ctx, run.Claim)
+// RunSample polls until the samples are used up, in a cluster without resources.
+func RunSample(ctx context.Context, env *kindenv.Env, builtIn map[string]cluster.Runner) error {
+	run := env.Sample
+	rc, err := New(env, builtIn).newReconciler(ctx, run.Claim)
 	if err != nil {
 		return err
 	}
+	defer rc.tokens.Close()
+	defer rc.notices.Close(nil)
 	run.Observe(rc.spec)
 	rc.spec.HostLimit.Rate = specs.Rate{}
 	if rc.spec.Pagination.Type != paging.None {

@@ -31,38 +31,35 @@ package source
 import (
 	"context"
 	"encoding/json"
+	"maps"
+	"slices"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
-	"github.com/drm-cluster/drm/internal/state"
-	"github.com/drm-cluster/drm/metrics"
-	"github.com/drm-cluster/drm/resources/internal/notice"
-	"github.com/drm-cluster/drm/resources/internal/polling"
-	"github.com/drm-cluster/drm/resources/internal/tokens"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // Kind is the name of this kind in resource keys.
 const Kind = "source"
 
-// Options holds the dependencies that a node's sources share. Pulls, Book, Kinds and Check are required.
-type Options struct {
-	Pulls *polling.Set
-	Book  *state.Book
-	// Kinds are the built-in kinds that a source can list. Check validates a listed spec.
-	Kinds []string
-	// Others, if not nil, returns the program's custom kinds, which a source can also list.
-	Others func() []string
-	Check  func(kind string, spec json.RawMessage) error
-	Meter  metrics.Meter
-
-	Notices *notice.Notifier // nil: notify has no effect
+// Runner runs source resources. It implements cluster.Runner.
+type Runner struct {
+	env     *kindenv.Env
+	builtIn map[string]cluster.Runner
 }
 
-// Runner runs source resources. It implements cluster.Runner.
-type Runner struct{ o Options }
+// New returns a Runner. Its sources can list the kinds in builtIn and the program's own, but no sources.
+func New(env *kindenv.Env, builtIn map[string]cluster.Runner) *Runner { return &Runner{env, builtIn} }
 
-// New returns a Runner.
-func New(o Options) *Runner { return &Runner{o: o} }
+// listKinds returns the kinds that a source can list, the built-in ones first.
+func (r *Runner) listKinds() (kinds []string) {
+	for _, kind := range slices.Concat(slices.Sorted(maps.Keys(r.builtIn)), slices.Sorted(maps.Keys(r.env.Runners()))) {
+		if kind != Kind && !slices.Contains(kinds, kind) {
+			kinds = append(kinds, kind)
+		}
+	}
+	return kinds
+}
 
 // Check implements cluster.Runner. It validates a spec without accessing files or the network.
 func (r *Runner) Check(raw json.RawMessage) error {
@@ -79,13 +76,9 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	if err != nil {
 		return err
 	}
-	cache := tokens.NewCache(ctx, r.o.Book, c)
-	defer cache.Close()
-	cache.Rules, cache.OnCheck = h.spec.Control, func(_, refusal error) { h.notices.SetRefusal(refusal) }
+	defer h.tokens.Close()
 	defer h.runState.Close()
-	h.loop.UseTokens(cache)
 	h.loop.UseTriggers(h.runState)
-	h.hidden = cache.Secrets
 	defer func() { h.notices.Close(err) }()
 	err = h.loop.Run(h.poll)
 	return err

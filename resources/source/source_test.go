@@ -14,6 +14,7 @@ import (
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/spectest"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
@@ -274,7 +275,7 @@ func TestSourceIsFenced(t *testing.T) {
 
 // Invalid specs are rejected with an explanation.
 func TestSpecErrors(t *testing.T) {
-	r := New(Options{Kinds: []string{"webhook", "websocket"}})
+	r := newRunner(kindenv.Offline(), "webhook", "websocket")
 	for fields, wantText := range map[string]string{
 		`"prefix": "x"`:                                           "kind is missing",
 		`"kind": "source"`:                                        "can't list sources",
@@ -323,7 +324,7 @@ func TestAListOfSomethingElse(t *testing.T) {
 
 // The limit of all pages also holds within one, of which the expression "spec" can make gigabytes.
 func TestEntriesOfOnePageAreLimited(t *testing.T) {
-	s, err := New(Options{Kinds: []string{"websocket"}}).readSpec([]byte(
+	s, err := newRunner(kindenv.Offline(), "websocket").readSpec([]byte(
 		`{"url": "https://a.example/", "kind": "websocket", "items": "1..200", "id": "data", "spec": "{url: repeat('a', 900000)}"}`))
 	if err != nil {
 		t.Fatal(err)
@@ -340,7 +341,7 @@ func TestEntriesOfOnePageAreLimited(t *testing.T) {
 
 // The defaults with which the reference is compared are the real ones. The page of http_poll has the states.
 func TestDocsShowTheDefaults(t *testing.T) {
-	spectest.CheckDefaults(t, spectest.Read(t, Kind), New(Options{Kinds: []string{"websocket"}}).readSpec,
+	spectest.CheckDefaults(t, spectest.Read(t, Kind), newRunner(kindenv.Offline(), "websocket").readSpec,
 		`{"url": "https://devices.example.com/sockets", "kind": "websocket", "tls": {"min_version": "1.2"}, "weight": 1}`)
 	spectest.CheckStates(t, control.StateReady, control.StatePartial, control.StateBehind, control.StateThrottled, control.StateAuthFailed, control.StateBackingOff)
 }

@@ -81,11 +81,7 @@ type specEnv struct {
 func (r *Runner) readSpec(raw []byte) (*spec, error) {
 	s := spec{Spec: polling.Defaults(), Format: formatJSON, MaxRemoval: control.DefaultMaxRemoval, Recheck: cluster.Duration(time.Hour)}
 	s.Pagination = paging.Spec[pageEnv]{Type: paging.None}
-	kinds := r.o.Kinds
-	if r.o.Others != nil {
-		kinds = slices.Concat(kinds, r.o.Others())
-	}
-	return &s, specs.Decode(raw, &s, s.Notify.Check, s.checkRequest, s.compileGuard, func() error { return s.check(kinds) })
+	return &s, specs.Decode(raw, &s, s.Notify.Check, s.checkRequest, s.compileGuard, func() error { return s.check(r.listKinds()) })
 }
 
 // checkRequest compiles and validates the requests.

@@ -20,13 +20,13 @@ func (t *trimmer) deleteEvents(ctx context.Context, d deletionList) (err error) 
 		if !t.losses.isReal {
 			d.reason = metrics.TrimPassed
 		}
-		t.meter.Trim(d.reason, deleted)
+		t.env.Meter.Trim(d.reason, deleted)
 		if d.reason == metrics.TrimPassed || deleted == 0 {
 			return
 		}
 		t.lossErr = fmt.Errorf("delete events: %d that not every webhook has delivered, from %s to %s: %s is exceeded",
 			deleted, d.events[0].at, d.events[len(d.events)-1].at, describeLimit(d.reason))
-		t.logger.Error("events were deleted that not every webhook has delivered", "events", deleted, "reason", d.reason,
+		t.env.Log.Error("events were deleted that not every webhook has delivered", "events", deleted, "reason", d.reason,
 			"from", d.events[0].at.String(), "to", d.events[len(d.events)-1].at.String())
 	}()
 	if d.reason == metrics.TrimPassed || len(d.events) == 0 {

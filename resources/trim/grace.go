@@ -95,17 +95,17 @@ func (t *trimmer) tendOrphans(ctx context.Context) (err error) {
 func (t *trimmer) forgetRecreated(ctx context.Context) (err error) {
 	var rev int64
 	if len(t.orphans) > 0 {
-		rev, err = t.store.ListChanges(ctx, specRoot, t.ages.SpecsRev, func(rec cluster.Record) {
+		rev, err = t.env.Etcd.ListChanges(ctx, specRoot, t.ages.SpecsRev, func(rec cluster.Record) {
 			delete(t.orphans, digestName(rec.Path[len(specRoot):]))
 		})
 	}
 	if errors.Is(err, lease.ErrForgotten) {
-		t.logger.Warn("the grace period of removed resources starts again, because etcd has compacted its history", "resources", len(t.orphans))
+		t.env.Log.Warn("the grace period of removed resources starts again, because etcd has compacted its history", "resources", len(t.orphans))
 		clear(t.orphans)
 		err = nil
 	}
 	if rev == 0 && err == nil {
-		rev, err = t.store.Revision(ctx)
+		rev, err = t.env.Etcd.Revision(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("look for removed resources that were put again: %w", err)

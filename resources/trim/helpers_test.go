@@ -18,6 +18,7 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // rig is a Runner on a real etcd, with a clock that the test sets.
@@ -40,11 +41,11 @@ func newRig(t *testing.T, flags ...string) *rig {
 	ctx, cancel := context.WithTimeout(context.Background(), long.Timeout())
 	t.Cleanup(cancel)
 	r.ctx, r.store = ctx, store
-	r.runner = New(Options{
-		Store: store, Book: book, Log: openLog(t, store), Clock: func() cluster.Instant { return r.now },
-		Meter:  metrics.Meter{Trimmed: func(reason string, n int) { r.trimmed[reason] += n }},
-		Logger: slog.New(slog.NewTextHandler(r.log, nil)),
-	})
+	c := kindenv.Offline()
+	c.Etcd, c.Book, c.Topics, c.Log = store, book, openLog(t, store), slog.New(slog.NewTextHandler(r.log, nil))
+	c.Meter = metrics.Meter{Trimmed: func(reason string, n int) { r.trimmed[reason] += n }}
+	r.runner = New(kindenv.New(c))
+	r.runner.clock = func() cluster.Instant { return r.now }
 	return r
 }
 

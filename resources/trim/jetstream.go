@@ -63,7 +63,7 @@ func (t *trimmer) startRemovals(ctx context.Context, k cluster.Key, records []cl
 	for _, key := range records {
 		t.removals.start(ctx, key.Path, func(ctx context.Context) {
 			if err := t.removeConsumer(ctx, remover, k, key); err != nil && ctx.Err() == nil && !errors.Is(err, natslog.ErrNeeded) {
-				t.logger.Warn("the record of a JetStream consumer can't be deleted; retrying", "kind", k.Kind, "resource", k.ID, "err", err)
+				t.env.Log.Warn("the record of a JetStream consumer can't be deleted; retrying", "kind", k.Kind, "resource", k.ID, "err", err)
 			}
 		})
 	}
@@ -72,7 +72,7 @@ func (t *trimmer) startRemovals(ctx context.Context, k cluster.Key, records []cl
 // removeConsumer deletes the consumer of the record at key, and then the record. It counts a failure in the record.
 func (t *trimmer) removeConsumer(ctx context.Context, remover *natslog.Remover, k cluster.Key, key cluster.Guard) error {
 	op := cluster.Op{Path: key.Path, Delete: true, If: t.guardOrphan(k, key)}
-	found, err := t.store.Read(ctx, key.Path)
+	found, err := t.env.Etcd.Read(ctx, key.Path)
 	if err != nil {
 		return err
 	}
@@ -91,13 +91,13 @@ func (t *trimmer) removeConsumer(ctx context.Context, remover *natslog.Remover, 
 		}
 		op.Delete, op.Value = false, value
 	}
-	_, err = t.store.Commit(ctx, []cluster.Op{op})
+	_, err = t.env.Etcd.Commit(ctx, []cluster.Op{op})
 	return err
 }
 
 // checkGuards returns natslog.ErrNeeded unless all guards are known to hold.
 func (t *trimmer) checkGuards(ctx context.Context, guards []cluster.Guard) error {
-	answer, err := t.store.Commit(ctx, []cluster.Op{{If: guards, Read: []string{guards[0].Path}}})
+	answer, err := t.env.Etcd.Commit(ctx, []cluster.Op{{If: guards, Read: []string{guards[0].Path}}})
 	if err != nil || !answer.Results[0].Done {
 		return errors.Join(natslog.ErrNeeded, err)
 	}

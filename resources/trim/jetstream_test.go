@@ -5,6 +5,7 @@ package trim
 import (
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -42,7 +43,7 @@ func newStreamRig(t *testing.T, password string) *streamRig {
 		}
 	})}
 	r.stream = natstest.CreateStream(t, r.nats.JetStream(t, nats.UserInfo("u", password)), "ORDERS", "orders.>")
-	r.runner.nats = natsconn.New(natsconn.Options{Guard: &egress.Guard{AllowLoopback: true}})
+	r.runner.env.NATS = natsconn.New(&egress.Guard{AllowLoopback: true}, "", slog.New(slog.DiscardHandler))
 	r.trimmer = r.hold(graceSpec)
 	t.Cleanup(r.trimmer.removals.stop)
 	return r
@@ -59,7 +60,7 @@ func (r *streamRig) addConsumer(id, owner, fields string) (spec string, record n
 	record = natslog.NewConsumerRecord(k, []byte(spec), owner)
 	r.putRecord(id, record)
 	r.putCursor(id, 0, "")
-	s := natslog.Open(parsed, natslog.Options{Conns: r.runner.nats, Consumer: record.Consumer, Room: 10})
+	s := natslog.Open(parsed, natslog.Options{Conns: r.runner.env.NATS, Consumer: record.Consumer, Room: 10})
 	defer s.Close()
 	s.Resume(events.Position{}, natslog.Checkpoint{}, owner)
 	if _, _, err := s.Poll(r.ctx, 0, events.Position{}); err != nil {
@@ -186,12 +187,12 @@ func TestRemovalPassesTheEgressGuardAndIsRetried(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.addConsumer("w", "a", fmt.Sprintf(`, "auth": {"type": "password", "username": "u", "password": {"from_file": %q}}`, file))
-	withLoopback := r.runner.nats
-	r.runner.nats = natsconn.New(natsconn.Options{})
+	withLoopback := r.runner.env.NATS
+	r.runner.env.NATS = natsconn.New(&egress.Guard{}, "", slog.New(slog.DiscardHandler))
 	r.endGrace()
 	r.expectConsumers("w")
 	r.expectLogged("loopback")
-	r.runner.nats = withLoopback
+	r.runner.env.NATS = withLoopback
 	r.endGrace()
 	r.expectConsumers()
 	r.expectState()

@@ -58,7 +58,7 @@ func (t *trimmer) sweepOrphans(ctx context.Context) error {
 		}
 	}
 	t.orphans = starts
-	t.removals.remover = &natslog.Remover{Conns: t.nats, Store: t.store, Logger: t.logger}
+	t.removals.remover = &natslog.Remover{Conns: t.env.NATS, Store: t.env.Etcd, Logger: t.env.Log}
 	for i, k := range due {
 		if i > 0 && i%orphansPerCheck == 0 {
 			if err := t.forgetRecreated(ctx); err != nil {
@@ -81,13 +81,13 @@ func (t *trimmer) sweepOrphans(ctx context.Context) error {
 // findOrphans lists the keys that belong to resources without a spec.
 func (t *trimmer) findOrphans(ctx context.Context) (map[cluster.Key]*orphan, error) {
 	existing := newBloomFilter()
-	err := forEachRecord(ctx, t.store, lease.Range{Below: specRoot, KeysOnly: true}, func(rec cluster.Record) { existing.add(rec.Path[len(specRoot):]) })
+	err := forEachRecord(ctx, t.env.Etcd, lease.Range{Below: specRoot, KeysOnly: true}, func(rec cluster.Record) { existing.add(rec.Path[len(specRoot):]) })
 	if err != nil {
 		return nil, err
 	}
 	found := map[cluster.Key]*orphan{}
 	for _, root := range append([]string{"state/", "asks/"}, singleRoots...) {
-		err := forEachRecord(ctx, t.store, lease.Range{Below: root, KeysOnly: true}, func(rec cluster.Record) {
+		err := forEachRecord(ctx, t.env.Etcd, lease.Range{Below: root, KeysOnly: true}, func(rec cluster.Record) {
 			kind, rest, _ := strings.Cut(rec.Path[len(root):], "/")
 			id, _, _ := strings.Cut(rest, "/")
 			k := cluster.Key{Kind: kind, ID: id}
@@ -147,7 +147,7 @@ func (t *trimmer) deleteOrphan(ctx context.Context, k cluster.Key, l *orphan) er
 		if err != nil {
 			return err
 		}
-		err = t.store.List(ctx, lease.Range{Below: root, KeysOnly: true}, func(b cluster.Batch) error {
+		err = t.env.Etcd.List(ctx, lease.Range{Below: root, KeysOnly: true}, func(b cluster.Batch) error {
 			for _, rec := range b.Records {
 				if err := add(rec.Path, rec.Rev); err != nil {
 					return err
@@ -160,7 +160,7 @@ func (t *trimmer) deleteOrphan(ctx context.Context, k cluster.Key, l *orphan) er
 		err = commit()
 	}
 	if deleted > 0 {
-		t.logger.Info("deleted the keys of a removed resource", "kind", k.Kind, "resource", k.ID, "keys", deleted)
+		t.env.Log.Info("deleted the keys of a removed resource", "kind", k.Kind, "resource", k.ID, "keys", deleted)
 	}
 	return err
 }

@@ -204,7 +204,7 @@ func TestRemovalDuringASweepRestartsTheGrace(t *testing.T) {
 	r.put(tokens...)
 	h := r.moveTo(time.Hour)
 	recreate := sync.OnceFunc(func() { r.put(specs...); r.put(removals...) })
-	r.runner.logger = slog.New(slog.NewTextHandler(r.log, &slog.HandlerOptions{
+	r.runner.env.Log = slog.New(slog.NewTextHandler(r.log, &slog.HandlerOptions{
 		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr { recreate(); return a }, // when the first deletion is logged
 	}))
 	r.advance(10*time.Minute, h)

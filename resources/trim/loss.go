@@ -68,7 +68,7 @@ func (t *trimmer) findAudience(ctx context.Context, list []candidate) (audience,
 			a.readers[topic] = append(ids, id)
 		}
 	}
-	err := forEachWebhook(ctx, t.store, func(id, name, ref string) {
+	err := forEachWebhook(ctx, t.env.Etcd, func(id, name, ref string) {
 		if others, ok := a.entries[ref]; ok {
 			a.entries[ref] = append(others, id+"/"+name)
 		}
@@ -137,7 +137,7 @@ func (t *trimmer) recordLosses(ctx context.Context, reason string, list []candid
 // deleteBatch deletes the stored batch, whose events are all deleted.
 func (t *trimmer) deleteBatch(ctx context.Context) error {
 	t.losses.unfinished = nil
-	_, err := t.store.Commit(ctx, []cluster.Op{{If: []cluster.Guard{t.fence()}, Path: cluster.StatePath(Key, batchName), Delete: true}})
+	_, err := t.env.Etcd.Commit(ctx, []cluster.Op{{If: []cluster.Guard{t.fence()}, Path: cluster.StatePath(Key, batchName), Delete: true}})
 	return err
 }
 
@@ -148,7 +148,7 @@ func (t *trimmer) resumeDeletion(ctx context.Context) error {
 		return ignoreRefusal(t.losses.recorder.Flush(ctx))
 	}
 	rest, refs := deletionList{reason: b.Reason}, slices.Sorted(slices.Values(b.Refs))
-	err := eventlog.List(ctx, t.store, []string{"*"}, func(e eventlog.Listed) error {
+	err := eventlog.List(ctx, t.env.Etcd, []string{"*"}, func(e eventlog.Listed) error {
 		if _, found := slices.BinarySearch(refs, e.Ref()); found {
 			rest.events = append(rest.events, candidate{path: e.Path, at: e.At})
 		}
@@ -166,7 +166,7 @@ func (t *trimmer) resumeDeletion(ctx context.Context) error {
 
 // restoreLosses prepares t.losses from the state that the previous holder has stored. It ignores a malformed batch.
 func (t *trimmer) restoreLosses(records []state.Record) {
-	t.losses.recorder = webhook.NewLossRecorder(t.store, t.fence(), t.meter, t.logger)
+	t.losses.recorder = webhook.NewLossRecorder(t.env.Etcd, t.fence(), t.env.Meter, t.env.Log)
 	for _, rec := range records {
 		if b := new(lossBatch); rec.Name == batchName && json.Unmarshal(rec.Value, b) == nil {
 			t.losses.unfinished = b

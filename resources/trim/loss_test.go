@@ -57,7 +57,7 @@ func (r *rig) expectLost(id string, unread, unsettled int) {
 func TestEachWebhookHasItsOwnLosses(t *testing.T) {
 	r := newRig(t)
 	gaps := 0
-	r.runner.meter.Gaps = func() { gaps++ }
+	r.runner.env.Meter.Gaps = func() { gaps++ }
 	for id, fields := range map[string]string{
 		"paused": `,"paused":true`, "slow": "", "done": "", "failing": "", "replaying": "",
 		"typed": `,"event_types":["paid"]`, "filtered": `,"filter":"data == 7"`,

@@ -236,7 +236,7 @@ func (t *trimmer) runPass(ctx context.Context) (more bool, err error) {
 		t.isContinued = false
 		return false, nil
 	}
-	if p.consumers, err = loadConsumers(ctx, t.store); err != nil {
+	if p.consumers, err = loadConsumers(ctx, t.env.Etcd); err != nil {
 		return false, err
 	}
 	p.chooseEvents()
@@ -257,7 +257,7 @@ func (t *trimmer) runPass(ctx context.Context) (more bool, err error) {
 // newPass returns a pass with the present ages.
 func (t *trimmer) newPass() *pass {
 	return &pass{
-		index: t.log.Inventory(), limit: t.perPass,
+		index: t.env.Topics.Inventory(), limit: t.perPass,
 		maxRetentionRev: t.ages.revOlderThan(time.Duration(t.spec.MaxRetention)),
 		retentionRev:    t.ages.revOlderThan(time.Duration(t.spec.Retention)),
 		recentRev:       max(t.ages.revOlderThan(recentAge), t.recentAges.revOlderThan(recentAge)),
@@ -269,7 +269,7 @@ func (t *trimmer) newPass() *pass {
 // A deletion frees space only when etcd compacts, so each round until then would charge the same shortfall again. A
 // shortage therefore keeps the budget with which it began, unless it closes topics.
 func (t *trimmer) updateBudget(ctx context.Context, logBytes int64) (shortfall int64) {
-	space, err := t.store.Space(ctx) // the user may lack the permission; the Gate and drm doctor report that
+	space, err := t.env.Etcd.Space(ctx) // the user may lack the permission; the Gate and drm doctor report that
 	if err != nil && t.isShort {
 		return 0
 	}

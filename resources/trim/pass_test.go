@@ -21,6 +21,7 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // expectTrimmed checks the number of deleted events for each reason.
@@ -217,7 +218,7 @@ func BenchmarkPass(b *testing.B) {
 		b.Fatal(err)
 	}
 	s := defaultSpec()
-	h := &trimmer{Runner: New(Options{Store: store, Log: openLog(b, store)}), spec: &s, claim: cluster.Claim{Key: Key, Epoch: claim.Rev}, perPass: maxEventsPerPass}
+	h := &trimmer{Runner: New(&kindenv.Env{Etcd: store, Topics: openLog(b, store)}), spec: &s, claim: cluster.Claim{Key: Key, Epoch: claim.Rev}, perPass: maxEventsPerPass}
 	if err := h.newPass().updateIndex(ctx); err != nil {
 		b.Fatal(err)
 	}
@@ -273,7 +274,7 @@ func TestADeletionWhoseResponseWasLostIsReported(t *testing.T) {
 		}
 		return err
 	}
-	r.runner.store, _ = statetest.Open(t, lease.Config{
+	r.runner.env.Etcd, _ = statetest.Open(t, lease.Config{
 		Endpoints: r.e.Endpoints(), RequestTimeout: 30 * time.Second, DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(loseResponse)},
 	})
 	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["wanted"],"start":"oldest"}`)

@@ -48,9 +48,9 @@ func (t *trimmer) sweepLog(ctx context.Context) (more bool) {
 		if t.logSweepError(ctx, err); more {
 			return true
 		}
-		all, err := t.store.ListLeases(ctx)
+		all, err := t.env.Etcd.ListLeases(ctx)
 		t.logSweepError(ctx, err)
-		s.leases = slices.DeleteFunc(all, func(id cluster.LeaseID) bool { return !eventlog.IsEventLease(t.store.Prefix(), id) })
+		s.leases = slices.DeleteFunc(all, func(id cluster.LeaseID) bool { return !eventlog.IsEventLease(t.env.Etcd.Prefix(), id) })
 		s.reservationsDone = true
 	}
 	for n := 0; n < leasesPerStep && len(s.leases) > 0; n++ {
@@ -72,10 +72,10 @@ func (t *trimmer) logSweepError(ctx context.Context, err error) {
 	switch {
 	case err == nil || ctx.Err() != nil:
 	case !errors.Is(err, cluster.ErrRefused):
-		t.logger.Warn("the sweep of event ids and leases is postponed", "err", err)
+		t.env.Log.Warn("the sweep of event ids and leases is postponed", "err", err)
 	case !t.sweep.loggedRefusal:
 		t.sweep.loggedRefusal = true
-		t.logger.Info("etcd refuses a part of the sweep of event ids and leases; such leases end by themselves", "err", err)
+		t.env.Log.Info("etcd refuses a part of the sweep of event ids and leases; such leases end by themselves", "err", err)
 	}
 }
 
@@ -94,7 +94,7 @@ func (t *trimmer) sweepReservations(ctx context.Context) (more bool, err error) 
 		deleted += done
 	}
 	if deleted > 0 {
-		t.logger.Info("deleted the reservations of ids whose events are gone", "keys", deleted)
+		t.env.Log.Info("deleted the reservations of ids whose events are gone", "keys", deleted)
 	}
 	return deleted > 0 && len(ops) == t.perPass, nil
 }
@@ -105,16 +105,16 @@ var errEnough = errors.New("enough keys were listed")
 // findStaleReservations returns the deletions of up to t.perPass reservations whose event is gone. Each applies only
 // while the event is absent, because a publisher may use a reservation again without writing it.
 func (t *trimmer) findStaleReservations(ctx context.Context) (ops []cluster.Op, err error) {
-	n, rev, err := t.store.Count(ctx, lease.Range{Below: eventlog.TakenRoot})
+	n, rev, err := t.env.Etcd.Count(ctx, lease.Range{Below: eventlog.TakenRoot})
 	if n == 0 || err != nil {
 		return nil, err
 	}
 	stored := newBloomFilter()
-	err = forEachRecord(ctx, t.store, lease.Range{Below: eventlog.Root, KeysOnly: true}, func(rec cluster.Record) { stored.add(rec.Path) })
+	err = forEachRecord(ctx, t.env.Etcd, lease.Range{Below: eventlog.Root, KeysOnly: true}, func(rec cluster.Record) { stored.add(rec.Path) })
 	if err != nil {
 		return nil, err
 	}
-	err = t.store.List(ctx, lease.Range{Below: eventlog.TakenRoot}, func(b cluster.Batch) error {
+	err = t.env.Etcd.List(ctx, lease.Range{Below: eventlog.TakenRoot}, func(b cluster.Batch) error {
 		for _, rec := range b.Records {
 			topic := string(rec.Value)
 			event := eventlog.Root + topic + "/" + rec.Path[len(eventlog.TakenRoot):]
@@ -138,16 +138,16 @@ func (t *trimmer) findStaleReservations(ctx context.Context) (ops []cluster.Op, 
 // tendLease revokes an event lease that is empty and closed. It extends one that would soon end with events, because
 // nobody would record their loss.
 func (t *trimmer) tendLease(ctx context.Context, id cluster.LeaseID) error {
-	now, root := time.Now(), []byte(t.store.Prefix()+eventlog.Root)
-	granted, remaining, keys, err := t.store.InspectLease(ctx, id)
+	now, root := time.Now(), []byte(t.env.Etcd.Prefix()+eventlog.Root)
+	granted, remaining, keys, err := t.env.Etcd.InspectLease(ctx, id)
 	switch {
 	case errors.Is(err, cluster.ErrLeaseNotFound):
 	case err != nil:
 		return err
 	case len(keys) == 0 && granted >= eventlog.MaxRetention && t.isLeaseClosed(id, granted-remaining, now):
-		return t.store.Revoke(ctx, id)
+		return t.env.Etcd.Revoke(ctx, id)
 	case remaining < minRemainingTTL && slices.ContainsFunc(keys, func(key []byte) bool { return bytes.HasPrefix(key, root) }):
-		return t.store.ExtendLease(ctx, id)
+		return t.env.Etcd.ExtendLease(ctx, id)
 	}
 	return nil
 }

@@ -131,8 +131,8 @@ func TestSweepWithTheRoleOfNodes(t *testing.T) {
 		r.requireSuccess(c.UserGrantRole(r.ctx, name, name))
 	}
 	r.requireSuccess(c.AuthEnable(r.ctx))
-	r.store, r.runner.book = statetest.Open(t, lease.Config{Endpoints: r.e.Endpoints(), RequestTimeout: time.Minute, User: "drm", Password: "mock"})
-	r.runner.store = r.store
+	r.store, r.runner.env.Book = statetest.Open(t, lease.Config{Endpoints: r.e.Endpoints(), RequestTimeout: time.Minute, User: "drm", Password: "mock"})
+	r.runner.env.Etcd = r.store
 
 	r.grantEventLease("/drm/", 5, eventlog.MaxRetention)
 	ending, lasting := r.grantEventLease("/drm/", 168, time.Hour, "topics/a/1"), r.grantEventLease("/drm/", 6, eventlog.MaxRetention, "topics/a/2")

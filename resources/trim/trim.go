@@ -29,7 +29,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"sort"
 	"time"
@@ -41,9 +40,8 @@ import (
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/fence"
-	"github.com/drm-cluster/drm/resources/internal/natsconn"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // Kind is the kind of this package's resource.
@@ -52,42 +50,14 @@ const Kind = "trim"
 // Key identifies the only resource of this kind.
 var Key = cluster.Key{Kind: Kind, ID: "topics"}
 
-// Options holds the dependencies of a Runner. Store and Book are required.
-type Options struct {
-	Store  *lease.Store
-	Book   *state.Book
-	Log    *eventlog.Log          // the node's
-	Clock  func() cluster.Instant // default: lease.Boottime
-	Meter  metrics.Meter
-	Logger *slog.Logger // optional
-	// NATS connects to delete the JetStream consumers of removed webhooks. The default has the strictest egress guard.
-	NATS *natsconn.Conns
-}
-
 // Runner runs the trim resource. It implements cluster.Runner.
 type Runner struct {
-	store  *lease.Store
-	book   *state.Book
-	log    *eventlog.Log
-	clock  func() cluster.Instant
-	meter  metrics.Meter
-	logger *slog.Logger
-	nats   *natsconn.Conns
+	env   *kindenv.Env
+	clock func() cluster.Instant // lease.Boottime, except in tests
 }
 
 // New returns a Runner.
-func New(o Options) *Runner {
-	if o.Clock == nil {
-		o.Clock = lease.Boottime
-	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
-	if o.NATS == nil {
-		o.NATS = natsconn.New(natsconn.Options{})
-	}
-	return &Runner{store: o.Store, book: o.Book, log: o.Log, clock: o.Clock, meter: o.Meter, logger: o.Logger, nats: o.NATS}
-}
+func New(env *kindenv.Env) *Runner { return &Runner{env, lease.Boottime} }
 
 // Provide creates the trim resource with the default spec, unless it exists.
 func Provide(ctx context.Context, store *lease.Store) error {
@@ -179,7 +149,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 func (r *Runner) newTrimmer(s *spec, c cluster.Claim) (*trimmer, error) {
 	now := r.clock()
 	h := &trimmer{
-		Runner: r, claim: c, spec: s, runState: r.book.Page(c), perPass: maxEventsPerPass,
+		Runner: r, claim: c, spec: s, runState: r.env.Book.Page(c), perPass: maxEventsPerPass,
 		countedAt: now, startedAt: now, sweptAt: now.Add(-time.Duration(s.Grace)),
 	}
 	records, err := h.runState.Load(c.Held)
@@ -215,7 +185,7 @@ func (t *trimmer) runRound(ctx context.Context) (more bool, err error) {
 	if err := t.resumeDeletion(ctx); err != nil {
 		return false, err
 	}
-	n, rev, err := t.store.Count(ctx, lease.Range{Below: eventlog.Root})
+	n, rev, err := t.env.Etcd.Count(ctx, lease.Range{Below: eventlog.Root})
 	if err != nil {
 		return false, fmt.Errorf("count events: %w", err)
 	}
@@ -289,13 +259,13 @@ func (t *trimmer) fence() cluster.Guard {
 // refuses the request, before the outcome is known, all ops count as applied.
 func (t *trimmer) commitDeletions(ctx context.Context, ops []cluster.Op, extra ...cluster.Op) (done int, err error) {
 	all := append(ops[:len(ops):len(ops)], extra...)
-	answer, err := t.store.Commit(ctx, all)
+	answer, err := t.env.Etcd.Commit(ctx, all)
 	repeated := control.IsUnknownOutcome(err)
 	for repeated && err != nil {
 		if !control.IsUnknownOutcome(err) || fence.Wait(ctx, repeatDelay) != nil {
 			return len(ops), err
 		}
-		answer, err = t.store.Commit(ctx, all)
+		answer, err = t.env.Etcd.Commit(ctx, all)
 	}
 	if err != nil {
 		return 0, err

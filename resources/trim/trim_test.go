@@ -20,6 +20,7 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // run runs the resource until end is called, which returns the run's error.
@@ -80,7 +81,7 @@ func TestARoundThatTimesOutIsRepeated(t *testing.T) {
 		timedOut.Store(true)
 		return status.FromContextError(ctx.Err()).Err()
 	}
-	r.runner.store, _ = statetest.Open(t, lease.Config{
+	r.runner.env.Etcd, _ = statetest.Open(t, lease.Config{
 		Endpoints: r.e.Endpoints(), RequestTimeout: 2 * time.Second, DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(timeOut)},
 	})
 	ctx, cancel := context.WithCancel(r.ctx)
@@ -159,7 +160,7 @@ func TestBadSpecs(t *testing.T) {
 		`{"retention":24}`:                           "retention",
 		`{"retention":"1h","max_retention":"9000h"}`: "max_retention",
 	} {
-		if err := New(Options{}).Check([]byte(spec)); err == nil || !strings.Contains(err.Error(), wantText) {
+		if err := New(kindenv.New(kindenv.Offline())).Check([]byte(spec)); err == nil || !strings.Contains(err.Error(), wantText) {
 			t.Errorf("%s: %v; want %q in it", spec, err, wantText)
 		}
 	}

@@ -238,7 +238,7 @@ func (a *admission) requestHostPermit() {
 	limit, isRetry := a.describeHostLimit(), a.pacer.unanswered.HasBegun()
 	a.group.Go(func() {
 		stop := times.CallAfter(longHostWait, func() { a.grants <- grant{kind: hostDelayed} })
-		release, err := limit.Await(a.ctx, a.budgets, &a.meter, isRetry)
+		release, err := limit.Await(a.ctx, a.env.Budgets, &a.env.Meter, isRetry)
 		if stop(); err == nil {
 			a.grants <- grant{kind: hostPermitted, release: release}
 		}

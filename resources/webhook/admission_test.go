@@ -13,6 +13,7 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // An intent is stored only once it has a connection slot, because every stored intent is in doubt if the node dies.
@@ -95,7 +96,7 @@ func checkEachWebhookBegins(t *testing.T) {
 func TestOutcomesAreBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := defaultSpec()
-		lp := newLoop(&scope{ctx: t.Context(), Runner: New(Options{}), spec: &s, claim: cluster.Claim{Held: t.Context()}}, &httpclient.Places{})
+		lp := newLoop(&scope{ctx: t.Context(), Runner: New(kindenv.New(kindenv.Offline())), spec: &s, claim: cluster.Claim{Held: t.Context()}}, &httpclient.Places{})
 		lp.writer.hasNewResult, lp.writer.lastDuration, lp.inFlight = true, 10*time.Millisecond, 3
 		end := func(ref string) {
 			lp.results <- attemptResult{delivery: &delivery{ref: ref, mayLeave: true}, unsentErr: errTest}
@@ -151,7 +152,7 @@ func TestStartingWebhooksGoFirst(t *testing.T) {
 		"maxYield has passed":   func(_ *loop, now *time.Time) { *now = now.Add(maxYield) },
 	} {
 		s, now := senderTo(t, "http://127.0.0.1:1", ""), time.Now()
-		lp := newLoop(&scope{ctx: t.Context(), Runner: New(Options{}), spec: s.spec}, s.poster.Places())
+		lp := newLoop(&scope{ctx: t.Context(), Runner: New(kindenv.New(kindenv.Offline())), spec: s.spec}, s.poster.Places())
 		lp.admission.startup.yieldDeadline = now.Add(maxYield)
 		lp.gate.enter()
 		for i, ref := range []string{"a", "b"} {

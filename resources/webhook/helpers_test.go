@@ -24,6 +24,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/leaktest"
 	"github.com/drm-cluster/drm/internal/testing/long"
@@ -31,7 +32,7 @@ import (
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
@@ -63,9 +64,16 @@ func senderTo(t *testing.T, to, fields string) *sender {
 	if err != nil {
 		t.Fatal(err)
 	}
-	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
-	t.Cleanup(clients.Close)
-	return newSender(spec, clients, tokens.NewCache(t.Context(), nil, cluster.Claim{}), "drm/test", "drm.example")
+	return openSender(t, spec, &egress.Guard{AllowLoopback: true})
+}
+
+// openSender returns the sender of a run that lasts until the test ends.
+func openSender(t testing.TB, s *spec, guard *egress.Guard) *sender {
+	c := kindenv.Offline()
+	c.Guard, c.Book, c.Agent, c.Origin = guard, statetest.Run(t, state.EmptyStore{}), "drm/test", "drm.example"
+	env, cache := kindenv.New(c), tokens.NewCache(t.Context(), c.Book, cluster.Claim{Held: t.Context()})
+	t.Cleanup(func() { cache.Close(); env.Clients.Close() })
+	return newSender(env, s, cache)
 }
 
 // receiver is an HTTP server that records its requests.
@@ -139,15 +147,14 @@ func newRig(t *testing.T, endpoints []string) *rig {
 	store, book := statetest.Open(t, lease.Config{Endpoints: endpoints, RequestTimeout: 2 * time.Second, FreshEvery: 100 * time.Millisecond})
 	r := &rig{t: t, ctx: ctx, store: store, client: etcdtest.Client(t, endpoints), gaps: make(chan struct{}, 9)}
 	log := eventlog.Open(store, eventlog.Options{Memory: 1 << 20})
-	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
-	r.runner = New(Options{
-		Log: log, Book: book, Clients: clients, Agent: "drm/test", Host: "drm.example",
-		Meter: metrics.Meter{Gaps: func() { r.gaps <- struct{}{} }},
-	})
+	c := kindenv.Offline()
+	c.Guard.AllowLoopback, c.Etcd, c.Topics, c.Book, c.Agent, c.Origin = true, store, log, book, "drm/test", "drm.example"
+	c.Meter = metrics.Meter{Gaps: func() { r.gaps <- struct{}{} }}
+	r.runner = New(kindenv.New(c))
 	running, end := context.WithCancel(context.Background())
 	var joined sync.WaitGroup
 	joined.Go(func() { _ = log.Run(running) })
-	t.Cleanup(func() { end(); joined.Wait(); clients.Close() })
+	t.Cleanup(func() { end(); joined.Wait(); r.runner.env.Clients.Close() })
 	return r
 }
 
@@ -256,7 +263,7 @@ func (r *rig) publish(from, n int) {
 func (r *rig) awaitLogSync() {
 	r.t.Helper()
 	last := events.Event{Topic: "other", ID: "e", At: events.Position{Rev: r.put("topics/other/e", "1")}}
-	if _, err := r.runner.log.Get(r.ctx, last.Ref()); err != nil {
+	if _, err := r.runner.env.Topics.Get(r.ctx, last.Ref()); err != nil {
 		r.t.Fatal(err)
 	}
 }

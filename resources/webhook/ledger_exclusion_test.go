@@ -83,8 +83,8 @@ func TestSkippedEventsAreNoBacklog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, c := r.ledger("w"); c.At.Rev != 0 || *d.Backlog != 0 || r.runner.log.Unread() != 0 {
-		t.Errorf("the stored cursor is %s, the backlog %d, and its metric %d; want 0 for all", c.At, *d.Backlog, r.runner.log.Unread())
+	if _, c := r.ledger("w"); c.At.Rev != 0 || *d.Backlog != 0 || r.runner.env.Topics.Unread() != 0 {
+		t.Errorf("the stored cursor is %s, the backlog %d, and its metric %d; want 0 for all", c.At, *d.Backlog, r.runner.env.Topics.Unread())
 	}
 	r.expectSkipped(2)
 }

@@ -74,7 +74,7 @@ const firstWriteDelay = 100 * time.Millisecond
 func (lp *loop) run() error {
 	defer lp.reportUnrecorded()
 	defer lp.status.setGauges(gauges{})
-	defer lp.admission.describeHostLimit().Join(lp.budgets)()
+	defer lp.admission.describeHostLimit().Join(lp.env.Budgets)()
 	defer lp.admission.close()
 	defer lp.reader.adoptSkips() // removes the run from lazyCursors
 	defer lp.group.Wait()
@@ -209,7 +209,7 @@ func (lp *loop) advance(now time.Time) (wake time.Time) {
 	wake = earlier(wake, lp.reviewDoubts(now))
 	lp.status.recordEvictions()
 	if lp.spec.Source.jetstream == nil {
-		lp.lane.expireNotes(lp.log.IsGone)
+		lp.lane.expireNotes(lp.env.Topics.IsGone)
 	}
 	return wake
 }
@@ -240,11 +240,11 @@ func (lp *loop) send(d *delivery, gate *intentGate) {
 			lp.results <- attemptResult{delivery: d, unsentErr: err}
 			return
 		}
-		lp.meter.Attempt(o.metricLabel(), o.duration)
+		lp.env.Meter.Attempt(o.metricLabel(), o.duration)
 		if o.verdict != delivered {
-			lp.meter.Rates.Count(lp.claim.Key, rates.Errors, 1)
+			lp.env.Meter.Rates.Count(lp.claim.Key, rates.Errors, 1)
 		} else {
-			lp.meter.Rates.Record(lp.claim.Key, lp.claim.Epoch, time.Now(), e.ID, e.Data)
+			lp.env.Meter.Rates.Record(lp.claim.Key, lp.claim.Epoch, time.Now(), e.ID, e.Data)
 		}
 		lp.results <- attemptResult{delivery: d, outcome: o, eventTime: eventTime, eventSize: measureEvent(&e)}
 	})
@@ -339,7 +339,7 @@ func (lp *loop) handleGone(d *delivery, now time.Time) {
 	before := lp.lane.sumLosses().Unsettled
 	lp.lane.abandonGone(d, now)
 	if lp.lane.sumLosses().Unsettled > before {
-		lp.meter.Gap()
+		lp.env.Meter.Gap()
 	}
 	lp.status.lossCheckAt = now
 }

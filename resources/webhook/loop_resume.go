@@ -33,7 +33,7 @@ func (lp *loop) resume() error {
 	last := found.cursor
 	var origin control.Origin
 	if last == nil || last.Spec < lp.claim.SpecRev {
-		if origin, err = control.ReadOrigin(lp.claim.Held, lp.book.Store(), lp.claim.Key); err != nil {
+		if origin, err = control.ReadOrigin(lp.claim.Held, lp.env.Book.Store(), lp.claim.Key); err != nil {
 			return err
 		}
 	}
@@ -115,7 +115,7 @@ func (lp *loop) hasEvents(s skip, old []string) (found bool, err error) {
 	if lp.spec.Source.jetstream != nil {
 		return s.After.Rev < s.Until.Rev, nil
 	}
-	err = lp.log.List(lp.claim.Held, lp.spec.Topics, func(e eventlog.Listed) error {
+	err = lp.env.Topics.List(lp.claim.Held, lp.spec.Topics, func(e eventlog.Listed) error {
 		found = found || s.contains(e.At) && matchAny(old, e.Topic)
 		return nil
 	})

@@ -27,7 +27,7 @@ import (
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/natsconn"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // nodeFixture has the parts of a node that webhooks need, on a real etcd, and collects the reported conditions.
@@ -45,7 +45,7 @@ func newNodeFixture(t testing.TB) *nodeFixture {
 	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints()})
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	s := &nodeFixture{t: t, ctx: ctx, store: store, conditions: make(chan cluster.Condition, 1000), lags: make(chan time.Duration, 1000)}
-	log, clients := eventlog.Open(store, eventlog.Options{}), httpclient.NewClients(&egress.Guard{AllowLoopback: true})
+	log, clients := eventlog.Open(store, eventlog.Options{}), httpclient.NewClients(&egress.Guard{AllowLoopback: true}, nil)
 	t.Cleanup(clients.Close)
 	var running sync.WaitGroup
 	t.Cleanup(func() { cancel(); running.Wait() })
@@ -57,8 +57,11 @@ func newNodeFixture(t testing.TB) *nodeFixture {
 		}
 	})
 	running.Go(func() { _ = log.Run(ctx) })
-	nats := natsconn.New(natsconn.Options{Guard: &egress.Guard{AllowLoopback: true}})
-	s.runner = New(Options{Log: log, Book: book, Clients: clients, NATS: nats, Meter: metrics.Meter{Lags: func(d time.Duration) { s.lags <- d }}})
+	c := kindenv.Offline()
+	c.Guard.AllowLoopback, c.Topics, c.Book = true, log, book
+	c.Meter = metrics.Meter{Lags: func(d time.Duration) { s.lags <- d }}
+	s.runner = New(kindenv.New(c))
+	s.runner.env.Clients = clients
 	return s
 }
 
@@ -136,7 +139,7 @@ func TestMissedEventsAreReportedUntilTheNextDelivery(t *testing.T) {
 		s.commit(cluster.Op{Path: fmt.Sprintf("topics/t/e%d", i), Delete: true})
 	}
 	last := s.publish(20, 21)
-	if _, err := s.runner.log.Get(s.ctx, events.Event{Topic: "t", ID: "e20", At: events.Position{Rev: last}}.Ref()); err != nil {
+	if _, err := s.runner.env.Topics.Get(s.ctx, events.Event{Topic: "t", ID: "e20", At: events.Position{Rev: last}}.Ref()); err != nil {
 		t.Fatal(err) // from here on, the log has seen the deletions
 	}
 	free <- struct{}{}

@@ -25,7 +25,7 @@ func (r *rig) deleteEvents(from, n int) {
 	if _, err := r.client.Delete(r.ctx, "/drm/topics/t/"+eventID(from), clientv3.WithRange("/drm/topics/t/"+eventID(from+n))); err != nil {
 		r.t.Fatal(err)
 	}
-	r.runner.log.Subscribe(nil, events.Position{}).Close()                   // starts the log
+	r.runner.env.Topics.Subscribe(nil, events.Position{}).Close()            // starts the log
 	if _, err := r.client.Delete(r.ctx, "/drm/topics/other/e"); err != nil { // awaitLogSync needs a new key
 		r.t.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func (r *rig) deleteEvents(from, n int) {
 func (r *rig) recordTrim(batch string) {
 	r.t.Helper()
 	var all []eventlog.Listed
-	recorder := NewLossRecorder(r.store, cluster.Guard{Path: "absent"}, r.runner.meter, r.runner.logger)
+	recorder := NewLossRecorder(r.store, cluster.Guard{Path: "absent"}, r.runner.env.Meter, r.runner.env.Log)
 	err := eventlog.List(r.ctx, r.store, []string{"t"}, func(e eventlog.Listed) error { all = append(all, e); return nil })
 	_, countErr := recorder.Count(r.ctx, batch, "trimmed", all, map[string][]string{"t": {"w"}}, nil)
 	if err := errors.Join(err, countErr, recorder.Flush(r.ctx)); err != nil {

@@ -202,9 +202,9 @@ func TestAWithdrawnRequestIsNotCarriedOut(t *testing.T) {
 	endpoints := etcdtest.Start(t).Endpoints()
 	r := newRig(t, endpoints)
 	lagging := laggingStore{r.store, make(chan struct{})}
-	r.runner.book = state.New(lagging, state.Options{})
+	r.runner.env.Book = state.New(lagging, state.Options{})
 	var running sync.WaitGroup
-	running.Go(func() { _ = r.runner.book.Run(t.Context()) })
+	running.Go(func() { _ = r.runner.env.Book.Run(t.Context()) })
 	t.Cleanup(running.Wait)
 	w := newFailingWebhook(r, Dead, 3)
 	w.status.Store(http.StatusOK)

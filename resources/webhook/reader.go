@@ -82,7 +82,7 @@ func (r *reader) stop() {
 	if r.consumers.cancel != nil {
 		r.consumers.cancel()
 	}
-	r.meter.Rates.SetStreamBacklog(r.claim.Key, 0)
+	r.env.Meter.Rates.SetStreamBacklog(r.claim.Key, 0)
 }
 
 // readAhead starts the next read if the lane wants events, unless paused is set or a retry is not due yet. If the lane

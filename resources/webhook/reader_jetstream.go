@@ -57,7 +57,7 @@ func (r *reader) adoptCheckpoint(res readResult) {
 		r.fullErr = fmt.Errorf("new messages stay in the stream, because max_ack_pending (%d) is reached and dead letters are not "+
 			"acknowledged; see drm deliveries %s, then run drm replay or drm drop, or raise max_ack_pending", c.FullAt, r.claim.Key)
 	}
-	r.meter.Rates.SetStreamBacklog(r.claim.Key, c.Backlog)
+	r.env.Meter.Rates.SetStreamBacklog(r.claim.Key, c.Backlog)
 	r.startRemovals()
 }
 

@@ -24,7 +24,7 @@ func TestMirrorThatCatchesUp(t *testing.T) {
 	s := newStreamFixture(t)
 	var gaps atomic.Int64
 	var isRefusing atomic.Bool
-	s.runner.meter.Gaps = func() { gaps.Add(1) }
+	s.runner.env.Meter.Gaps = func() { gaps.Add(1) }
 	r := newReceiver(t, func(w http.ResponseWriter, req *http.Request) {
 		if req.Header.Get("Webhook-Id") == "waiting" && isRefusing.Load() {
 			w.WriteHeader(http.StatusConflict)

@@ -292,7 +292,7 @@ func TestLossDuringAPauseIsReportedOnce(t *testing.T) {
 	t.Parallel()
 	s := newStreamFixture(t)
 	var gaps atomic.Int64
-	s.runner.meter.Gaps = func() { gaps.Add(1) }
+	s.runner.env.Meter.Gaps = func() { gaps.Add(1) }
 	s.setSource(s.nats.URL, `"stream": "ORDERS", "subjects": ["orders.eu"]`)
 	r := newReceiver(t, func(_ http.ResponseWriter, req *http.Request) { s.recordPost(req) })
 	end, _ := s.run(r.URL, "")
@@ -317,7 +317,7 @@ func TestBacklogOfAStalledWebhook(t *testing.T) {
 	t.Parallel()
 	s := newStreamFixture(t)
 	meter := rates.New("a", nil)
-	s.runner.meter.Rates, s.runner.ackWait = meter, time.Hour
+	s.runner.env.Meter.Rates, s.runner.ackWait = meter, time.Hour
 	s.publish("e0", "e1", "excluded", "e2", "e3") // the first read takes one event, and the second four
 	r := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
 	end, _ := s.run(r.URL, `, "start": "oldest", "concurrency": 1, "ordering": "strict", "filter": "id != 'excluded'"`)
@@ -369,7 +369,7 @@ func BenchmarkSources(b *testing.B) {
 	data := append(append([]byte{'"'}, bytes.Repeat([]byte{'x'}, 1022)...), '"')
 	b.Run("topics", func(b *testing.B) {
 		s := newNodeFixture(b)
-		s.runner.meter.Lags = nil // nothing receives them here
+		s.runner.env.Meter.Lags = nil // nothing receives them here
 		p := eventlog.NewPublisher(s.store)
 		benchPublish(b, func() error {
 			return p.Publish(s.ctx, []events.Event{{Topic: "t", Data: data}})[0].Err
@@ -378,7 +378,7 @@ func BenchmarkSources(b *testing.B) {
 	})
 	b.Run("stream", func(b *testing.B) {
 		s := newStreamFixture(b)
-		s.runner.meter.Lags = nil
+		s.runner.env.Meter.Lags = nil
 		benchPublish(b, func() error {
 			_, err := s.js.Publish(s.ctx, "orders.eu", data)
 			return err
@@ -436,7 +436,7 @@ func TestStreamThatHasLostItsEnd(t *testing.T) {
 				t.Parallel()
 				s := newStreamFixture(t)
 				var gaps atomic.Int64
-				s.runner.meter.Gaps = func() { gaps.Add(1) }
+				s.runner.env.Meter.Gaps = func() { gaps.Add(1) }
 				r := newReceiver(t, func(_ http.ResponseWriter, req *http.Request) { s.recordPost(req) })
 				dir, saved := filepath.Join(s.nats.Options.StoreDir, "jetstream", "$G", "streams", "ORDERS", lost), t.TempDir()
 				whileStopped := func(change func() error) {

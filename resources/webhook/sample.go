@@ -8,18 +8,16 @@ import (
 	"strings"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/base/build"
 	"github.com/drm-cluster/drm/internal/base/cloudevent"
 	"github.com/drm-cluster/drm/internal/eventlog"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/sample"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
-func init() { sample.Register(Kind, runSample) }
-
-// runSample makes the first attempt for each event of the samples, as if it had been put into the spec's first topic.
-func runSample(ctx context.Context, run *sample.Run) error {
+// RunSample makes the first attempt for each event of the samples, as if it had been put into the spec's first topic.
+func RunSample(ctx context.Context, env *kindenv.Env) error {
+	run := env.Sample
 	messages, err := run.TakeMessages()
 	if err != nil {
 		return err
@@ -29,9 +27,9 @@ func runSample(ctx context.Context, run *sample.Run) error {
 		return err
 	}
 	run.Observe(s)
-	cache := tokens.NewCache(ctx, run.Book, run.Claim)
+	cache := tokens.NewCache(ctx, env.Book, run.Claim)
 	defer cache.Close()
-	sender, topic := newSender(s, httpclient.NewClients(nil), cache, "drm/"+build.Current().Version, "drm"), "sample"
+	sender, topic := newSender(env, s, cache), "sample"
 	if len(s.Topics) > 0 {
 		topic = strings.ReplaceAll(s.Topics[0], "*", topic)
 	}

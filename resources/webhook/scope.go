@@ -36,7 +36,7 @@ type scope struct {
 
 // runLogger returns a logger with the attributes that identify the run.
 func (sc *scope) runLogger() *slog.Logger {
-	return sc.logger.With("kind", Kind, "resource", sc.claim.Key.ID, "epoch", sc.claim.Epoch, "url", httpx.RedactURL(sc.spec.URL))
+	return sc.env.Log.With("kind", Kind, "resource", sc.claim.Key.ID, "epoch", sc.claim.Epoch, "url", httpx.RedactURL(sc.spec.URL))
 }
 
 // loadEvent returns the event of d for an attempt or a probe. An event that is still in memory was selected by this
@@ -114,7 +114,7 @@ func (sc *scope) explainGap(ctx context.Context, err error) error {
 		return err
 	}
 	for {
-		if found, readErr := sc.book.Store().Read(ctx, cluster.StatePath(sc.claim.Key, TrimmedName)); readErr == nil {
+		if found, readErr := sc.env.Book.Store().Read(ctx, cluster.StatePath(sc.claim.Key, TrimmedName)); readErr == nil {
 			return &topicGapError{err, topics.subscription.CountLost(), parseTrimmed(found[0].Value, found[0].Rev)}
 		}
 		if stopped := fence.Wait(ctx, rereadDelay); stopped != nil {

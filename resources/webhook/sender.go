@@ -17,6 +17,7 @@ import (
 	"github.com/drm-cluster/drm/internal/specs/secrets"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
@@ -37,15 +38,14 @@ type sender struct {
 	spec       *spec
 	poster     *httpclient.Poster
 	secrets    *secrets.Set
-	agent      string // the User-Agent: drm/VERSION
-	origin     string // the host name sent as WebHook-Request-Origin
-	timeoutErr error  // the error of a request that exceeds the spec's timeout
+	env        *kindenv.Env
+	timeoutErr error // the error of a request that exceeds the spec's timeout
 }
 
-func newSender(s *spec, clients *httpclient.Clients, cache *tokens.Cache, agent, origin string) *sender {
-	poster := clients.Open(&s.Target, s.Network, time.Duration(s.ConnectTimeout)).UseTokens(cache)
+func newSender(env *kindenv.Env, s *spec, cache *tokens.Cache) *sender {
+	poster := env.Clients.Open(&s.Target, s.Network, time.Duration(s.ConnectTimeout), cache)
 	timeoutErr := fmt.Errorf("no answer within %s (timeout)", time.Duration(s.Timeout))
-	return &sender{spec: s, poster: poster, secrets: cache.Secrets, agent: agent, origin: origin, timeoutErr: timeoutErr}
+	return &sender{spec: s, poster: poster, secrets: cache.Secrets, env: env, timeoutErr: timeoutErr}
 }
 
 // writeHook is a httpclient.Message.BeforeWrite, or nil.
@@ -148,7 +148,7 @@ func (s *sender) setDefaultAgent(h http.Header, to *httpclient.Target) {
 			return
 		}
 	}
-	h.Set("User-Agent", s.agent)
+	h.Set("User-Agent", s.env.Agent)
 }
 
 // classifyResponse converts the receiver's response to an outcome.
@@ -208,7 +208,7 @@ func (s *sender) logIn(ctx context.Context) error {
 // setOriginHeader sets WebHook-Request-Origin if the spec uses validation and does not set that header itself.
 func (s *sender) setOriginHeader(h http.Header) {
 	if s.spec.Validate != validateNone && !s.spec.Target.Headers.Has(headerOrigin) {
-		h.Set(headerOrigin, s.origin)
+		h.Set(headerOrigin, s.env.Origin)
 	}
 }
 

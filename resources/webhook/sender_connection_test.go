@@ -24,8 +24,6 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/dnstest"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // A failure to connect leaves no doubt: nothing was sent, and the event may be retried in every mode.
@@ -112,13 +110,11 @@ func TestObfuscatedAddresses(t *testing.T) {
 			t.Errorf("%s: %v", host, err)
 			continue
 		}
-		clients := httpclient.NewClients(nil)
-		o := newSender(spec, clients, tokens.NewCache(t.Context(), nil, cluster.Claim{}), "drm/test", "drm.example").try(t.Context())
+		o := openSender(t, spec, &egress.Guard{}).try(t.Context())
 		var unknown *net.DNSError
 		if o.verdict != notSent || !egress.IsBlocked(o.err) && !errors.As(o.err, &unknown) {
 			t.Errorf("%s: %d, %v", host, o.verdict, o.err)
 		}
-		clients.Close()
 	}
 }
 

@@ -52,7 +52,7 @@ func (s *sender) validate(ctx context.Context, epoch int64) (time.Duration, erro
 	if err != nil {
 		return 0, fmt.Errorf("validate receiver: %w", err)
 	}
-	origin := cmp.Or(own.Get(headerOrigin), s.origin)
+	origin := cmp.Or(own.Get(headerOrigin), s.env.Origin)
 	h, to := http.Header{}, s.spec.deliveries
 	s.setCommonHeaders(h, "", epoch)
 	if to.Headers = s.spec.listEventlessHeaders(); s.spec.urlVaries {

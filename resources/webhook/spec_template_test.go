@@ -7,11 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/testing/logintest"
 	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // senderWithLogin returns a sender whose spec has the auth of logintest.
@@ -21,9 +18,7 @@ func senderWithLogin(t *testing.T, to, fields string) *sender {
 	if err != nil {
 		t.Fatal(err)
 	}
-	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
-	t.Cleanup(clients.Close)
-	return newSender(s, clients, tokens.NewCache(t.Context(), nil, cluster.Claim{}), "drm/test", "drm")
+	return openSender(t, s, &egress.Guard{AllowLoopback: true})
 }
 
 func TestEveryRequestHasTheCurrentToken(t *testing.T) {

@@ -59,19 +59,19 @@ type gauges struct {
 
 // setGauges updates the meter by the difference from the previous values.
 func (s *statusReporter) setGauges(g gauges) {
-	s.meter.InDoubt(g.numInDoubt - s.gauges.numInDoubt)
+	s.env.Meter.InDoubt(g.numInDoubt - s.gauges.numInDoubt)
 	if g.disabled != s.gauges.disabled {
-		s.meter.Disable(g.disabled)
+		s.env.Meter.Disable(g.disabled)
 	}
-	s.meter.Breaker(s.gauges.breaker, g.breaker)
+	s.env.Meter.Breaker(s.gauges.breaker, g.breaker)
 	s.gauges = g
 }
 
 // recordFate counts the fate of an event. For a dead letter, it also logs a warning and sends the copies.
 func (s *statusReporter) recordFate(fate string, d *delivery) {
-	s.meter.Delivery(fate)
+	s.env.Meter.Delivery(fate)
 	if fate == metrics.FateDelivered {
-		s.meter.Rates.Count(s.claim.Key, rates.Deliveries, 1)
+		s.env.Meter.Rates.Count(s.claim.Key, rates.Deliveries, 1)
 	}
 	if fate == metrics.FateDead {
 		s.runLogger().Warn("an event became a dead letter", "event", d.ref, "attempts", d.attempt, "err", d.deadReason)
@@ -85,7 +85,7 @@ func (s *statusReporter) recordFate(fate string, d *delivery) {
 // recordGap logs and counts skipped events. The status shows them until the next delivery.
 func (s *statusReporter) recordGap(err error) {
 	s.runLogger().Error("the webhook has missed events", "err", err)
-	s.meter.Gap()
+	s.env.Meter.Gap()
 	s.gapErr = fmt.Errorf("deliver: %w", err)
 }
 
@@ -97,7 +97,7 @@ func (s *statusReporter) recordDelivery(eventTime, now time.Time) {
 		s.lane.editLosses().DeliveredAt = now.UTC()
 	}
 	if !eventTime.IsZero() {
-		s.meter.Lag(now.Sub(eventTime))
+		s.env.Meter.Lag(now.Sub(eventTime))
 	}
 }
 
@@ -266,5 +266,5 @@ func (s *statusReporter) recordEvictions() {
 		s.runLogger().Error("dead letters were deleted because dead_letter.max is exceeded", "deleted", n, "max", limit)
 	}
 	s.numEvicted += n
-	s.meter.Gap()
+	s.env.Meter.Gap()
 }

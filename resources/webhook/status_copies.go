@@ -64,7 +64,7 @@ func newCopier(sc *scope) *copier {
 	c.toTopic.slots, c.toURL.slots = limit.NewSlots(maxPublishingCopies), limit.NewSlots(maxPostingCopies)
 	if sc.spec.DeadLetter.URL != "" {
 		c.target = sc.spec.copyTarget()
-		c.poster = sc.clients.Open(&c.target, sc.spec.Network, time.Duration(sc.spec.ConnectTimeout)).UseTokens(sc.tokens)
+		c.poster = sc.env.Clients.Open(&c.target, sc.spec.Network, time.Duration(sc.spec.ConnectTimeout), sc.tokens)
 	}
 	return c
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 func abortMessage(w http.ResponseWriter, _ *http.Request) {
@@ -85,7 +86,7 @@ func TestCopiesLeaveRoomForNotices(t *testing.T) {
 // many wait like that.
 func TestPendingCopiesAreBounded(t *testing.T) {
 	log := &logBuffer{}
-	runner := &Runner{logger: slog.New(slog.NewTextHandler(log, nil))}
+	runner := &Runner{env: &kindenv.Env{Log: slog.New(slog.NewTextHandler(log, nil))}}
 	c := newCopier(&scope{Runner: runner, ctx: t.Context(), claim: cluster.Claim{Held: t.Context()}, spec: &spec{}})
 	e := deadCopy{Data: make([]byte, maxPendingCopyBytes/100-copyOverhead)}
 	for _, test := range []struct{ started, sent int64 }{{150, 150}, {maxDeferredCopies + 150, maxDeferredCopies + 100}} {

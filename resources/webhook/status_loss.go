@@ -20,7 +20,7 @@ func (s *statusReporter) recordLoss(err error) {
 	now := time.Now()
 	if s.lane.countGap(err, now) {
 		s.runLogger().Error("the webhook has missed events", "err", err)
-		s.meter.Gap()
+		s.env.Meter.Gap()
 	}
 	s.lossCheckAt = now
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/notice"
 )
@@ -105,9 +106,9 @@ func TestFailuresAndLossesAreReported(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	reported := &logBuffer{}
-	r.runner.logger = slog.New(slog.NewTextHandler(reported, nil))
+	r.runner.env.Log = slog.New(slog.NewTextHandler(reported, nil))
 	attempts := make(chan string, 9)
-	r.runner.meter.Attempts = func(result string, _ time.Duration) { attempts <- result }
+	r.runner.env.Meter.Attempts = func(result string, _ time.Duration) { attempts <- result }
 	answers := make(chan int, 9)
 	rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(<-answers) })
 	r.publish(0, 4)
@@ -133,8 +134,8 @@ func TestFailuresAndLossesAreReported(t *testing.T) {
 func TestAnotherNodeMayReachTheReceiver(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	r.runner.clients = httpclient.NewClients(nil) // the strictest
-	t.Cleanup(r.runner.clients.Close)
+	r.runner.env.Clients = httpclient.NewClients(&egress.Guard{}, nil) // the strictest
+	t.Cleanup(r.runner.env.Clients.Close)
 	rec := newReceiver(t, respondStatus(http.StatusOK))
 	r.publish(0, 1)
 	if err := r.hold("w", rec.URL, "").awaitState(stateFailing); !cluster.IsNotHere(err) || !strings.Contains(err.Error(), "--egress-allow-loopback") {
@@ -279,7 +280,7 @@ func TestUnansweredRequestsAreReported(t *testing.T) {
 func TestEvictionsAreLoggedOnce(t *testing.T) {
 	t.Parallel()
 	s, log := newEditFixture(t), &logBuffer{}
-	s.runner.logger = slog.New(slog.NewTextHandler(log, nil))
+	s.runner.env.Log = slog.New(slog.NewTextHandler(log, nil))
 	s.edit(`, "retry": {"on_status": []}, "dead_letter": {"max": 1}, "concurrency": 1`)
 	s.emit("t/bad1", "t/bad2", "t/bad3")
 	s.sync("t/bad4")

@@ -95,59 +95,30 @@ package webhook
 import (
 	"context"
 	"encoding/json"
-	"log/slog"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/eventlog"
-	"github.com/drm-cluster/drm/internal/state"
-	"github.com/drm-cluster/drm/metrics"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/natsconn"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/natslog"
 	"github.com/drm-cluster/drm/resources/internal/notice"
-	"github.com/drm-cluster/drm/resources/internal/pacing"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // Kind is the kind of this package's resources.
 const Kind = "webhook"
 
-// Options holds the dependencies that the webhooks of a node share. Log, Book, Clients and NATS are required.
-type Options struct {
-	Log     *eventlog.Log
-	Book    *state.Book
-	Clients *httpclient.Clients
-	NATS    *natsconn.Conns
-	Agent   string // the User-Agent, such as drm/1.2.0
-	Host    string // sent as WebHook-Request-Origin; the same on all nodes
-	Meter   metrics.Meter
-	Logger  *slog.Logger    // optional
-	Budgets *pacing.Budgets // for host_limit; if nil, the node assumes that it is alone
-	// Publish publishes notices and copies of dead letters. If it is nil, none are published.
-	Publish func(context.Context, []events.Event) []events.Receipt
-}
-
 // Runner runs webhooks. It implements cluster.Runner.
 type Runner struct {
-	log     *eventlog.Log
-	book    *state.Book
-	clients *httpclient.Clients
-	nats    *natsconn.Conns
+	env     *kindenv.Env
 	ackWait time.Duration // of JetStream consumers; 0 for the default
-	agent   string
-	host    string
-	meter   metrics.Meter
-	logger  *slog.Logger
 
-	budgets  *pacing.Budgets // for host_limit
 	gate     startGate
-	intents  limit.Slots // see writer_intent.go
-	notifier *notice.Notifier
+	intents  limit.Slots      // see writer_intent.go
+	notifier *notice.Notifier // not env.Notices, so that the notices of feeds and of webhooks don't wait for each other
 
 	memory        []*footprint.Budget // of the events that are read ahead
 	requestMemory *footprint.Budget
@@ -156,19 +127,12 @@ type Runner struct {
 }
 
 // New returns a Runner.
-func New(o Options) *Runner {
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
-	if o.Budgets == nil {
-		o.Budgets = pacing.NewBudgets(func() int { return 1 }, o.Meter)
-	}
+func New(env *kindenv.Env) *Runner {
 	queueMemory, requestMemory := footprint.NewWebhookBudgets()
 	return &Runner{
-		budgets: o.Budgets, log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS, intents: limit.NewSlots(maxUnwrittenIntents),
-		agent: o.Agent, host: o.Host, meter: o.Meter, logger: o.Logger, notifier: notice.NewNotifier(o.Book, o.Publish, o.Logger),
+		env: env, intents: limit.NewSlots(maxUnwrittenIntents), notifier: notice.NewNotifier(env.Book, env.Publish, env.Log),
 		memory: queueMemory, requestMemory: requestMemory,
-		lazy: newLazyCursors(func() eventlog.Slack { return o.Log.Slack.Find() }),
+		lazy: newLazyCursors(func() eventlog.Slack { return env.Topics.Slack.Find() }),
 	}
 }
 
@@ -190,14 +154,14 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 		return cluster.Permanent(err)
 	}
 	s.parseShared = r.parsed.newParser(s.Filter.String())
-	runState := r.book.Page(c)
+	runState := r.env.Book.Page(c)
 	defer runState.Close()
 	from := r.openSource(s, c)
 	defer from.Close()
-	cache := tokens.NewCache(ctx, r.book, c)
+	cache := tokens.NewCache(ctx, r.env.Book, c)
 	defer cache.Close()
-	sc := &scope{Runner: r, ctx: ctx, claim: c, spec: s, source: from, runState: runState, sender: newSender(s, r.clients, cache, r.agent, r.host), tokens: cache}
-	r.clients.ShareToken(cache, sc.sender.poster)
+	sc := &scope{Runner: r, ctx: ctx, claim: c, spec: s, source: from, runState: runState, sender: newSender(r.env, s, cache), tokens: cache}
+	r.env.Clients.ShareToken(cache, sc.sender.poster)
 	sc.claim.Spec = nil
 	lp := newLoop(sc, sc.sender.poster.Places())
 	lp.lane.account = control.HashAccount(c.Spec)
@@ -221,9 +185,9 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 // openSource opens the source that the spec names.
 func (r *Runner) openSource(s *spec, c cluster.Claim) source {
 	if s.Source.jetstream == nil {
-		return &topicSource{Log: r.log, names: s.Topics, key: c.Key}
+		return &topicSource{Log: r.env.Topics, names: s.Topics, key: c.Key}
 	}
 	return natslog.Open(s.Source.jetstream, natslog.Options{
-		Conns: r.nats, Consumer: natslog.ConsumerFor(c.Key.Kind, c.Key.ID), Room: 4*maxUnsettled + 16*s.Concurrency, AckWait: r.ackWait,
+		Conns: r.env.NATS, Consumer: natslog.ConsumerFor(c.Key.Kind, c.Key.ID), Room: 4*maxUnsettled + 16*s.Concurrency, AckWait: r.ackWait,
 	})
 }

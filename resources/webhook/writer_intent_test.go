@@ -14,6 +14,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // newSilentServer returns a server that reads nothing, and a channel that receives once for each connection.
@@ -135,7 +136,7 @@ func TestSlowIntentGetsANewRequest(t *testing.T) {
 // A webhook whose writes etcd refuses, such as for their size, keeps none of the node's slots.
 func TestRefusedWriteReleasesItsSlots(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
-	w := newWriter(&scope{ctx: ctx, Runner: New(Options{})}, newLaneFixture(t, sequential).lane)
+	w := newWriter(&scope{ctx: ctx, Runner: New(kindenv.New(kindenv.Offline()))}, newLaneFixture(t, sequential).lane)
 	ended := make(chan error)
 	for range 2 { // one intent in the refused write, and one that waits for the next
 		w.writing, w.pending = w.pending, batch{}

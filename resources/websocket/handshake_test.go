@@ -18,8 +18,8 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
-	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Each handshake response leads to the right state, metric and retry delay.
@@ -164,7 +164,9 @@ func TestEgressGuard(t *testing.T) {
 	for _, host := range []string{"127.0.0.1", "localhost", "[::1]", "0.0.0.0"} {
 		var blocked string
 		egressGuard := &egress.Guard{Meter: metrics.Meter{Blocked: func(reason string) { blocked = reason }}}
-		runner := New(Options{Sinks: sink.NewSet(sink.Options{}), Guard: egressGuard})
+		c := newConfig()
+		c.Guard = egressGuard
+		runner := New(kindenv.New(c))
 		claim := cluster.Claim{Spec: []byte(`{"url": "ws://` + host + `:1/"}`)}
 		got := make(chan error, 1)
 		claim.Report = func(c cluster.Condition) {

@@ -25,10 +25,10 @@ import (
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/leaktest"
 	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/sink"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // testTimeout is how long a test waits for something that should happen immediately.
@@ -214,9 +214,12 @@ func launch(t *testing.T, s setup) *testRun {
 	if s.stdout == nil {
 		s.stdout = h.handleLine
 	}
-	egressGuard := &egress.Guard{AllowLoopback: true}
-	sinks := sink.NewSet(sink.Options{Stdout: s.stdout, Clients: httpclient.NewClients(egressGuard)})
-	h.runner = New(Options{Sinks: sinks, Book: s.book, Log: s.log, Guard: egressGuard, Meter: h.count.meter()})
+	c := newConfig()
+	c.Stdout, c.Meter, c.Log = s.stdout, h.count.meter(), cmp.Or(s.log, c.Log)
+	if c.Book = s.book; c.Book == nil {
+		c.Book = statetest.Run(t, state.EmptyStore{})
+	}
+	h.runner = New(kindenv.New(c))
 	if s.dial != nil {
 		h.runner.dialTCP = s.dial
 	}
@@ -254,7 +257,7 @@ func launch(t *testing.T, s setup) *testRun {
 		case <-time.After(testTimeout):
 			t.Error("Run did not return")
 		}
-		if err := sinks.Close(context.Background()); err != nil {
+		if err := h.runner.env.Sinks.Close(context.Background()); err != nil {
 			t.Error(err)
 		}
 		for state, n := range h.count.connections {
@@ -382,4 +385,11 @@ func idleServer() {
 	fmt.Println(listener.Addr())
 	_, _ = os.Stdin.Read(make([]byte, 1))
 	_ = server.Close()
+}
+
+// newConfig returns the Config of a node without etcd that may connect to this machine.
+func newConfig() kindenv.Config {
+	c := kindenv.Offline()
+	c.Guard.AllowLoopback = true
+	return c
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,8 +16,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/certtest"
-	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/sink"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // BenchmarkIdle opens idle connections and reports the total process memory per connection as KiB/conn. The server runs
@@ -37,8 +35,7 @@ func BenchmarkIdle(b *testing.B) {
 
 func benchmarkIdle(b *testing.B, scheme, leaf, fields string) {
 	address := startIdleServer(b, leaf)
-	sinks := sink.NewSet(sink.Options{Stdout: io.Discard})
-	runner := New(Options{Sinks: sinks, Guard: &egress.Guard{AllowLoopback: true}})
+	runner := New(kindenv.New(newConfig()))
 	ctx, cancel := context.WithCancel(b.Context())
 	defer cancel()
 	var runs sync.WaitGroup

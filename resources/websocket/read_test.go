@@ -22,9 +22,8 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/metrics"
-	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
-	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Text, JSON, binary and fragmented messages arrive in order, in envelopes with epoch, sequence number and node.
@@ -398,8 +397,7 @@ func TestRenewalsAreSpread(t *testing.T) {
 func TestThousandsOfConnections(t *testing.T) {
 	const many = 2000 // also tested with ten thousand
 	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) {})
-	sinks := sink.NewSet(sink.Options{Stdout: io.Discard})
-	runner := New(Options{Sinks: sinks, Guard: &egress.Guard{AllowLoopback: true}})
+	runner := New(kindenv.New(newConfig()))
 	h, err := runner.newSocket(t.Context(), cluster.Claim{
 		Key:    cluster.Key{Kind: Kind, ID: "feed"},
 		Spec:   json.RawMessage(`{"url": "` + url + `", "emit_gaps": false}`),

@@ -47,24 +47,27 @@ func (c *httpClients) lastURLResponse() any {
 // newHTTPClients returns the clients that s needs, or nil if it needs none.
 func (r *Runner) newHTTPClients(s *spec, url string, cache *tokens.Cache) *httpClients {
 	if s.URLFrom == nil && !hasAuth(&s.Auth) && len(s.Requests) == 0 && s.Keepalive == nil {
-		r.clients.ShareToken(cache)
+		r.env.Clients.ShareToken(cache)
 		return nil
 	}
 	c := &httpClients{used: map[*httpclient.Poster]tokens.Access{}}
+	open := func(e httpclient.Endpoint) *httpclient.Poster {
+		return r.env.Clients.Open(&httpclient.Target{Endpoint: e}, s.Network, 0, cache)
+	}
 	if hasAuth(&s.Auth) {
 		self := httpclient.Endpoint{URL: url, Headers: s.Headers.ListFixed(), Auth: s.Auth, TLS: s.TLS}
-		c.auth = r.clients.Open(&httpclient.Target{Endpoint: self}, s.Network, 0).UseTokens(cache)
+		c.auth = open(self)
 	}
 	if s.URLFrom != nil {
-		c.url = r.clients.Open(&httpclient.Target{Endpoint: s.URLFrom.Endpoint}, s.Network, 0).UseTokens(cache)
+		c.url = open(s.URLFrom.Endpoint)
 	}
 	for i := range s.Requests {
-		c.subscribe = append(c.subscribe, r.clients.Open(&httpclient.Target{Endpoint: s.Requests[i].Endpoint}, s.Network, 0).UseTokens(cache))
+		c.subscribe = append(c.subscribe, open(s.Requests[i].Endpoint))
 	}
 	if k := s.Keepalive; k != nil && s.findCredentials(&k.httpCall) == &k.httpCall {
-		c.keepalive = r.clients.Open(&httpclient.Target{Endpoint: k.Endpoint}, s.Network, 0).UseTokens(cache)
+		c.keepalive = open(k.Endpoint)
 	}
-	r.clients.ShareToken(cache, c.auth, c.url)
+	r.env.Clients.ShareToken(cache, c.auth, c.url)
 	return c
 }
 

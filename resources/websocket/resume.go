@@ -145,9 +145,9 @@ func (rs *resumeState) inherit(c checkpoint, position uint64) {
 func (sock *socket) isOtherAccount(found resumeRecord) (bool, error) {
 	rs := sock.resume
 	if found.Origin == rs.origin || found.Request != rs.request {
-		return rs.account.Disowns(sock.ctx, sock.kind.Book, sock.key, found.Account)
+		return rs.account.Disowns(sock.ctx, sock.env.Book, sock.key, found.Account)
 	}
-	origin, err := control.ReadOrigin(sock.ctx, sock.kind.Book.Store(), sock.key)
+	origin, err := control.ReadOrigin(sock.ctx, sock.env.Book.Store(), sock.key)
 	return origin.IsRecreated(found.Account, rs.account), err
 }
 

@@ -98,7 +98,7 @@ func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, err
 		Sink: spec.Sink, Notify: spec.Notify, EmitGaps: spec.EmitGaps, Rules: spec.relinks, Buffer: &spec.Buffer, Acks: sock.acks,
 		Replays: spec.Resume != nil || sock.acks != nil, Address: slog.Any("url", sock),
 	}
-	sock.resume = newResumeState(spec.Resume, r.kind.Book, c, func(msg string, err error) { sock.feed.Log(slog.LevelWarn, msg, "err", err) })
+	sock.resume = newResumeState(spec.Resume, r.env.Book, c, func(msg string, err error) { sock.feed.Log(slog.LevelWarn, msg, "err", err) })
 	sock.url, sock.urlTemplate, _ = spec.compileURL(url, spec.Secrets) // validated with the spec
 	if sock.resume != nil {
 		sock.resume.inHandshake = usesResume(sock.urlTemplate) || spec.Headers.Uses("resume") ||
@@ -109,8 +109,8 @@ func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, err
 	if spec.hasSnapshot() {
 		config.OnOvertaken = sock.renewSnapshot
 	}
-	sock.feed = r.kind.Open(ctx, c, config)
-	sock.connector = sock.feed.NewConnector(&spec.Reconnect, c.Past)
+	sock.feed = pipeline.Open(ctx, r.env, c, config)
+	sock.connector = sock.feed.NewConnector(&r.servers, &spec.Reconnect, c.Past)
 	sock.httpClients = r.newHTTPClients(spec, sock.url, sock.feed.Tokens)
 	return sock, nil
 }

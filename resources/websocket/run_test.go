@@ -24,7 +24,7 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/sink"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 func cancelledContext(t *testing.T) (context.Context, context.CancelFunc) {
@@ -179,10 +179,9 @@ func TestPanicEndsTheConnection(t *testing.T) {
 		_ = conn.WriteMessage(websocket.TextMessage, []byte("x"))
 		_ = readUntilClosed(conn)
 	})
-	runner := New(Options{
-		Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Guard: &egress.Guard{AllowLoopback: true},
-		Meter: metrics.Meter{Received: func(string) { panic("flaky") }},
-	})
+	c := newConfig()
+	c.Meter = metrics.Meter{Received: func(string) { panic("flaky") }}
+	runner := New(kindenv.New(c))
 	panicked := make(chan any, 1)
 	go func() {
 		defer func() { panicked <- recover() }()
@@ -285,7 +284,8 @@ func TestLog(t *testing.T) {
 		}
 	})
 	log, lines := newTestLogger(t)
-	runner := New(Options{Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Guard: &egress.Guard{AllowLoopback: true}, Log: log})
+	runner := New(kindenv.New(newConfig()))
+	runner.env.Log = log
 	ctx, stop := context.WithCancelCause(t.Context())
 	done := make(chan struct{})
 	go func() {

@@ -9,7 +9,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net"
 	"net/http"
@@ -22,21 +21,20 @@ import (
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/pacing"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/sample"
-	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
-func init() { sample.Register(Kind, runSample) }
-
-// runSample connects to a sampleServer, and reconnects for as long as the spec ends the connection.
-func runSample(ctx context.Context, run *sample.Run) error {
+// RunSample connects to a sampleServer, and reconnects for as long as the spec ends the connection.
+func RunSample(ctx context.Context, env *kindenv.Env) error {
+	run := env.Sample
 	messages, err := run.TakeMessages()
 	if err != nil {
 		return err
 	}
-	r := New(Options{Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Book: run.Book})
+	r := New(env)
 	run.Fallback = []byte("{}")
 	sock, err := r.newSocket(ctx, run.Claim)
 	if err != nil {

@@ -11,7 +11,6 @@ import (
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/placeholder"
-	"github.com/drm-cluster/drm/resources/internal/sample"
 )
 
 // A snapshot is the response to an entry of subscribe_http that has "deliver". It is requested once the subscriptions
@@ -64,7 +63,7 @@ func (s *session) fetchSnapshots(values exprEnv) error {
 		if !r.Deliver {
 			continue
 		}
-		run := sample.From(s.ctx)
+		run := s.env.Sample
 		isMadeUp := run != nil && len(run.Samples) == 0
 		result, cause := s.callWhileConnecting(fmt.Sprintf("subscribe_http[%d]", i), &r.httpCall, s.httpClients.subscribe[i], values)
 		switch {

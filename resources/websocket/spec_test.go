@@ -6,13 +6,13 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/internal/testing/spectest"
-	"github.com/drm-cluster/drm/resources/internal/sink"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // Every spec error explains how to fix it.
 func TestCheck(t *testing.T) {
 	const url = `"url": "wss://x.example/ws"`
-	runner := New(Options{Sinks: sink.NewSet(sink.Options{})})
+	runner := New(kindenv.New(newConfig()))
 	for spec, want := range map[string]string{
 		``:                                       "is empty",
 		`[]`:                                     "is a list; expected an object",
@@ -75,7 +75,7 @@ func TestCheck(t *testing.T) {
 
 // Specs that differ only in their url share memory; other specs do not.
 func TestSpecsAreShared(t *testing.T) {
-	runner := New(Options{Sinks: sink.NewSet(sink.Options{})})
+	runner := New(kindenv.New(newConfig()))
 	read := func(fields string) *spec {
 		t.Helper()
 		_, s, err := runner.specs.parse([]byte(`{"url": "ws://x.example/` + fields))

@@ -43,42 +43,21 @@ package websocket
 import (
 	"context"
 	"encoding/json"
-	"log/slog"
 	"net"
 	"sync"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/state"
-	"github.com/drm-cluster/drm/metrics"
-	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/notice"
-	"github.com/drm-cluster/drm/resources/internal/pacing"
-	"github.com/drm-cluster/drm/resources/internal/pipeline"
-	"github.com/drm-cluster/drm/resources/internal/sink"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // Kind is the name of this kind in resource keys.
 const Kind = "websocket"
 
-// Options holds the dependencies that all websocket resources of a node share. Sinks is required, and so is Book if any
-// spec uses resume.
-type Options struct {
-	Sinks   *sink.Set
-	Book    *state.Book
-	Clients *httpclient.Clients // if nil, created with Guard
-	Guard   *egress.Guard       // nil means the strictest egress guard
-	Budgets *pacing.Budgets     // if nil, the budgets of a single-node cluster
-	Meter   metrics.Meter
-	Log     *slog.Logger // nil disables logging
-
-	Notices *notice.Notifier // if nil, the notify field has no effect
-}
-
 // Runner runs websocket resources. It implements cluster.Runner.
 type Runner struct {
-	kind    pipeline.Kind
-	clients *httpclient.Clients
+	env     *kindenv.Env
+	servers limit.Servers
 	// A sample replaces both functions. So do tests that use virtual time with dialTCP.
 	dialTCP  dialFunc
 	startTLS func(ctx context.Context, s *spec, conn net.Conn, addr string) (net.Conn, error)
@@ -91,23 +70,8 @@ type Runner struct {
 }
 
 // New returns a Runner.
-func New(o Options) *Runner {
-	if o.Guard == nil {
-		o.Guard = &egress.Guard{}
-	}
-	if o.Log == nil {
-		o.Log = slog.New(slog.DiscardHandler)
-	}
-	if o.Budgets == nil {
-		o.Budgets = pacing.NewBudgets(func() int { return 1 }, o.Meter)
-	}
-	if o.Clients == nil {
-		o.Clients = httpclient.NewClients(o.Guard)
-	}
-	return &Runner{
-		kind:    pipeline.Kind{Sinks: o.Sinks, Book: o.Book, Budgets: o.Budgets, Meter: o.Meter, Log: o.Log, Notices: o.Notices},
-		clients: o.Clients, dialTCP: o.Guard.Connect, startTLS: startTLS, sockets: map[string]*socket{},
-	}
+func New(env *kindenv.Env) *Runner {
+	return &Runner{env: env, dialTCP: env.Guard.Connect, startTLS: startTLS, sockets: map[string]*socket{}}
 }
 
 // Check implements cluster.Runner. It validates a spec without accessing files or the network.

@@ -9,7 +9,7 @@ var ageingMutants = []mutant{
 	},
 	{
 		rule: "Only trim deletes events, so that it can record their loss.", broken: "a lease with events is left to end",
-		edits: []edit{{"resources/trim/sweep.go", "return t.store.ExtendLease(ctx, id)", "return nil"}},
+		edits: []edit{{"resources/trim/sweep.go", "return t.env.Etcd.ExtendLease(ctx, id)", "return nil"}},
 		in:    "resources/trim", test: "TestSweepWithTheRoleOfNodes", output: `want only the first extended`,
 	},
 	{

@@ -124,7 +124,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A refresh token does not expire unused.", broken: "an idle poster is not kept fresh",
-		edits: []edit{{"resources/internal/httpclient/token.go", "l := p.target.Auth.login; l != nil {", "l := p.target.Auth.login; false {"}},
+		edits: []edit{{"resources/internal/httpclient/post.go", "l != nil && c.sample == nil {", "false {"}},
 		in:    "resources/internal/httpclient", test: "TestIdlePosterRefreshes", output: `no refresh in the background`,
 	},
 	{

@@ -116,7 +116,7 @@ var containMutants = []mutant{
 	},
 	{
 		rule: "A panic in a callback is an error.", broken: "Check may panic",
-		edits: []edit{{"check.go", `callback.Call("Check", func() error { return runner.Check(spec) })`, `runner.Check(spec), callback.Call("", func() error { return nil })`}},
+		edits: []edit{{"check.go", `callback.Call("Check", func() error { return CheckSpec(runner, spec) })`, `cmp.Or(CheckSpec(runner, spec), callback.Call("", func() error { return nil }))`}},
 		test:  "TestACheckThatPanics", output: `panic: a bug in Check`,
 	},
 	{

@@ -9,7 +9,7 @@ var sampleMutants = []mutant{
 	},
 	{
 		rule: "A sample fails if an expression loses a message.", broken: "losses are not reported",
-		edits: []edit{{"resources/internal/pipeline/status.go", "f.observer.Fail(cause)", "_ = cause"}},
+		edits: []edit{{"resources/internal/pipeline/status.go", "f.env.Sample.Fail(cause)", "_ = cause"}},
 		in:    "cmd/drm", test: "TestSampleKinds", output: `want exit code 1`,
 	},
 	{

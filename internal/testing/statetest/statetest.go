@@ -19,6 +19,11 @@ func Open(t testing.TB, c lease.Config) (*lease.Store, *state.Book) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = store.Close() })
+	return store, Run(t, store)
+}
+
+// Run runs a state.Book on a store, such as state.EmptyStore, until the test ends.
+func Run(t testing.TB, store state.Store) *state.Book {
 	book := state.New(store, state.Options{})
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -28,7 +33,7 @@ func Open(t testing.TB, c lease.Config) (*lease.Store, *state.Book) {
 		}
 	})
 	t.Cleanup(func() { cancel(); running.Wait() })
-	return store, book
+	return book
 }
 
 // Put writes alternating keys and values in one commit, and returns its revision. An empty value deletes the key.

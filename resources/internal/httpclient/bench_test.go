@@ -26,11 +26,11 @@ func BenchmarkPost(b *testing.B) {
 		}
 		b.Cleanup(s.Close)
 		b.Run(secure+"/drm", func(b *testing.B) {
-			clients := NewClients(&egress.Guard{AllowLoopback: true})
+			clients := NewClients(&egress.Guard{AllowLoopback: true}, nil)
 			b.Cleanup(clients.Close)
 			to := DefaultTarget()
 			to.URL, to.TLS.InsecureSkipVerify = s.URL, true
-			poster := clients.Open(&to, egress.Network{}, 0)
+			poster := clients.Open(&to, egress.Network{}, 0, newCache(b.Context(), b))
 			runParallel(b, func(pb *testing.PB) {
 				for pb.Next() {
 					if a, err := poster.Post(b.Context(), Message{ID: "e", Header: http.Header{"Content-Type": {"text/plain"}}, Body: body}); err != nil || a.Status != http.StatusOK {

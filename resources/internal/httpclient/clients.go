@@ -43,6 +43,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/sample"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
@@ -95,6 +96,7 @@ type Clients struct {
 	Tokens tokens.Registry // see ShareToken
 
 	egressGuard *egress.Guard
+	sample      *sample.Run
 	logins      limit.Servers // the token endpoints
 	asks        limit.Servers // the servers of Poster.Ask
 	kept        keptConns
@@ -124,15 +126,12 @@ type pool struct {
 	tunnelDenied   sync.Map                 // the host:port to which the proxy has refused a tunnel
 }
 
-// NewClients returns Clients whose connections are checked by egressGuard. A nil egressGuard is the strictest. Call
-// Close after use.
-func NewClients(egressGuard *egress.Guard) *Clients {
-	if egressGuard == nil {
-		egressGuard = &egress.Guard{}
-	}
+// NewClients returns Clients whose connections are checked by egressGuard. If run is not nil, it gets all requests,
+// and none is sent. Call Close after use.
+func NewClients(egressGuard *egress.Guard, run *sample.Run) *Clients {
 	maxKept := min(footprint.MaxIdleConns(), cmp.Or(egressGuard.Descriptors, math.MaxInt)/4)
 	return &Clients{
-		egressGuard: egressGuard, logins: limit.Servers{MaxSize: maxLogins}, asks: limit.Servers{MaxSize: maxConns},
+		egressGuard: egressGuard, sample: run, logins: limit.Servers{MaxSize: maxLogins}, asks: limit.Servers{MaxSize: maxConns},
 		kept: keptConns{maxGrowth: maxKept, owners: map[*socket]*http.Transport{}}, pools: map[poolKey]*pool{},
 	}
 }

@@ -8,9 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 func TestCookiesLastForOneChainAndOrigin(t *testing.T) {
@@ -23,8 +21,8 @@ func TestCookiesLastForOneChainAndOrigin(t *testing.T) {
 		w.Header()["Set-Cookie"] = []string{"sid=renewed-one; Path=/", "gone=; Max-Age=0", "elsewhere=1; Path=/admin"}
 		http.Redirect(w, r, "/next", http.StatusFound)
 	})
-	cache := tokens.NewCache(t.Context(), nil, cluster.Claim{})
-	p := open(t, s.URL, `, "headers": {"Cookie": "sid=old; own={\"a\"}; gone=1"}`, egress.Network{}).UseTokens(cache)
+	cache := newCache(t.Context(), t)
+	p := openInRun(t, cache, s.URL, `, "headers": {"Cookie": "sid=old; own={\"a\"}; gone=1"}`, egress.Network{})
 	p.fetchText(t.Context())
 	p.fetchText(t.Context())
 	want := slices.Repeat([]string{`sid=old; own={"a"}; gone=1`, `own={"a"}; sid=renewed-one`}, 2)

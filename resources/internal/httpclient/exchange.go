@@ -21,7 +21,6 @@ import (
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/fence"
-	"github.com/drm-cluster/drm/resources/internal/sample"
 )
 
 const (
@@ -120,7 +119,7 @@ func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchang
 	if r.header["User-Agent"] == nil {
 		r.header["User-Agent"] = userAgent
 	}
-	if run := sample.From(ctx); run != nil {
+	if run := p.clients.sample; run != nil {
 		return p.sendToSample(ctx, run, r)
 	}
 	if p.forwarding != nil && strings.HasPrefix(strings.ToLower(r.url), "http:") {

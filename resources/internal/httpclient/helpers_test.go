@@ -8,8 +8,12 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // decodeTarget decodes a target from the fields of a spec.
@@ -28,9 +32,15 @@ func decodeTarget(t *testing.T, url, fields string) *Target {
 // open returns a Poster that may connect to this machine.
 func open(t *testing.T, url, fields string, n egress.Network) *Poster {
 	t.Helper()
-	clients := NewClients(&egress.Guard{AllowLoopback: true})
+	return openInRun(t, newCache(t.Context(), t), url, fields, n)
+}
+
+// openInRun is open for the run that owns cache.
+func openInRun(t *testing.T, cache *tokens.Cache, url, fields string, n egress.Network) *Poster {
+	t.Helper()
+	clients := NewClients(&egress.Guard{AllowLoopback: true}, nil)
 	t.Cleanup(clients.Close)
-	return clients.Open(decodeTarget(t, url, fields), n, 0)
+	return clients.Open(decodeTarget(t, url, fields), n, 0, cache)
 }
 
 // postHello posts a small message.
@@ -74,4 +84,11 @@ func (s *server) headerValues(header string) []string {
 		values = append(values, r.Header.Get(header))
 	}
 	return values
+}
+
+// newCache returns the token cache of a run with the context ctx, whose claim is held until the test ends.
+func newCache(ctx context.Context, t testing.TB) *tokens.Cache {
+	cache := tokens.NewCache(ctx, statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()})
+	t.Cleanup(cache.Close)
+	return cache
 }

@@ -54,11 +54,11 @@ func (c *countingServer) start(t *testing.T, handler http.HandlerFunc) string {
 }
 
 func TestKeptConnsAreBounded(t *testing.T) {
-	clients := NewClients(&egress.Guard{AllowLoopback: true})
+	clients := NewClients(&egress.Guard{AllowLoopback: true}, nil)
 	defer clients.Close()
 	clients.kept.maxGrowth = 3
 	var servers countingServer
-	p := clients.Open(decodeTarget(t, "http://127.0.0.1", ""), egress.Network{AllowHTTP: true}, 0)
+	p := clients.Open(decodeTarget(t, "http://127.0.0.1", ""), egress.Network{AllowHTTP: true}, 0, newCache(t.Context(), t))
 	for i := range 10 {
 		url := servers.start(t, respondOK)
 		for range 2 {

@@ -126,21 +126,21 @@ type Poster struct {
 	limiters            func() *hostLimiters // of the target's host
 	limiterGate         chan struct{}        // semaphore: one request at a time may wait for the limiter
 	tokens              *tokens.Client       // nil if auth needs no token
-	hidden              *secrets.Set         // of the run; nil before UseTokens
+	hidden              *secrets.Set         // of the run
 	rules               relink.Rules         // the same
-	logins, asks        *limit.Servers
+	clients             *Clients
 	history, askHistory limit.History // of Post and of Ask
 	digest              digestState
 
 	unauthorized atomic.Bool // the last response of Fetch was a 401
 }
 
-// Open returns a Poster for t. It does not connect.
-func (c *Clients) Open(t *Target, n egress.Network, connectTimeout time.Duration) *Poster {
+// Open returns a Poster for t, which shares the tokens and secrets of the run that owns cache. It does not connect.
+func (c *Clients) Open(t *Target, n egress.Network, connectTimeout time.Duration, cache *tokens.Cache) *Poster {
 	settings := connSettings{TLS: t.TLS, Network: n, ConnectTimeout: connectTimeout}
 	pool := c.findPool(settings)
 	p := &Poster{
-		target: t, network: n, pool: pool, logins: &c.logins, asks: &c.asks, limiterGate: make(chan struct{}, 1),
+		target: t, network: n, pool: pool, clients: c, hidden: cache.Secrets, rules: cache.Rules, limiterGate: make(chan struct{}, 1),
 		limiters: sync.OnceValue(func() *hostLimiters { return c.findLimiters(pool, httpx.HostOf(t.URL)) }),
 	}
 	if n.Proxy != "" {
@@ -148,7 +148,10 @@ func (c *Clients) Open(t *Target, n egress.Network, connectTimeout time.Duration
 		p.forwarding = c.findPool(settings)
 	}
 	if t.Auth.NeedsToken() {
-		p.tokens = &tokens.Client{Cache: tokens.NewCache(context.Background(), nil, cluster.Claim{})}
+		p.tokens = &tokens.Client{Cache: cache}
+	}
+	if l := t.Auth.login; l != nil && c.sample == nil {
+		cache.KeepFresh(l, p.prepareLogin)
 	}
 	return p
 }
@@ -288,7 +291,7 @@ func (p *Poster) Ask(ctx context.Context, method, to string, h http.Header) (*An
 	if err != nil {
 		return nil, p.newError(to, err, false)
 	}
-	turn, err := p.asks.Await(ctx, httpx.HostOf(to), limit.Attempt{Timeout: askTimeout, History: &p.askHistory})
+	turn, err := p.clients.asks.Await(ctx, httpx.HostOf(to), limit.Attempt{Timeout: askTimeout, History: &p.askHistory})
 	if err != nil {
 		return nil, p.newError(to, err, false)
 	}

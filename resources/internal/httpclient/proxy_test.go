@@ -229,8 +229,8 @@ func TestGuardWithProxy(t *testing.T) {
 		} {
 			through := startProxy(t, formatResponse(502), formatResponse(502))
 			store := func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:2")} }
-			clients := NewClients(&egress.Guard{AllowLoopback: test.allowLoopback, Store: store})
-			_, err := clients.Open(decodeTarget(t, scheme+test.host, ""), through.network, 0).postHello(t.Context())
+			clients := NewClients(&egress.Guard{AllowLoopback: test.allowLoopback, Store: store}, nil)
+			_, err := clients.Open(decodeTarget(t, scheme+test.host, ""), through.network, 0, newCache(t.Context(), t)).postHello(t.Context())
 			clients.Close()
 			if asked := through.listRequests(); egress.IsBlocked(err) != test.blocked || (asked == "") != test.blocked {
 				t.Errorf("%s%s: got %v, and the proxy %q; want blocked %t", scheme, test.host, err, asked, test.blocked)

@@ -14,11 +14,13 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/testing/certtest"
 	"github.com/drm-cluster/drm/internal/testing/ports"
 	"github.com/drm-cluster/drm/internal/testing/servertest"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 const apacheConfig = `LoadModule mpm_event_module /usr/lib/apache2/modules/mod_mpm_event.so
@@ -88,13 +90,13 @@ func TestRenegotiation(t *testing.T) {
 
 // postWithRenegotiation posts to both locations, with and without a certificate, and counts the accepted requests.
 func postWithRenegotiation(t *testing.T, ca *certtest.Authority, address, connection string) (accepted int32) {
-	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
+	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true}, nil)
 	defer clients.Close()
 	for _, settings := range []egress.TLS{{}, {CertFile: ca.Cert("client"), KeyFile: ca.Key("client")}} {
 		settings.CAFile = ca.Cert("ca")
 		target := httpclient.DefaultTarget()
 		target.URL, target.TLS, target.Connection = "https://"+address, settings, connection
-		poster := clients.Open(&target, egress.Network{}, 0)
+		poster := clients.Open(&target, egress.Network{}, 0, tokens.NewCache(t.Context(), nil, cluster.Claim{}))
 		for _, size := range []int{100, 100_000, 0} {
 			for _, path := range []string{"/optional", "/required"} {
 				a, err := poster.Post(t.Context(), httpclient.Message{ID: "m", URL: target.URL + path, Body: make([]byte, size)})

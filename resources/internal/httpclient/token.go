@@ -12,7 +12,6 @@ import (
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/placeholder"
-	"github.com/drm-cluster/drm/resources/internal/sample"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
@@ -20,21 +19,8 @@ import (
 // maxStatedLifetime only keeps such a number from overflowing.
 const maxLifetime, maxStatedLifetime = 24 * time.Hour, 2 * 8760 * time.Hour
 
-// UseTokens makes the Poster share the tokens of a resource's run, and returns the Poster. Call it before the first
-// request. Otherwise the Poster keeps its own tokens, in memory, and refreshes them only on demand.
-func (p *Poster) UseTokens(cache *tokens.Cache) *Poster {
-	p.hidden, p.rules = cache.Secrets, cache.Rules
-	if p.target.Auth.NeedsToken() {
-		p.tokens = &tokens.Client{Cache: cache}
-	}
-	if l := p.target.Auth.login; l != nil {
-		cache.KeepFresh(l, p.prepareLogin)
-	}
-	return p
-}
-
 // ShareToken adds a run to c.Tokens, with the login of the first of own that has one. own are the posters for the
-// resource's own account, and may be nil. Call it once, after their UseTokens.
+// resource's own account, and may be nil. Call it once.
 func (c *Clients) ShareToken(cache *tokens.Cache, own ...*Poster) {
 	for _, p := range own {
 		if p != nil && p.target.Auth.NeedsToken() {
@@ -61,7 +47,7 @@ func (p *Poster) obtainToken(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if run := sample.From(ctx); run != nil {
+	if run := p.clients.sample; run != nil {
 		return obtainStandIn(ctx, run, l), nil
 	}
 	return p.tokens.Obtain(ctx, l)
@@ -104,7 +90,7 @@ func (p *Poster) pinSecrets() (secret string, _ func() (tokens.Login, error)) {
 		l, err := prepare(p)
 		// A client certificate may be the only secret, and the token may be bound to it (RFC 8705).
 		l.Secret, l.Local = secret, p.target.TLS.CertFile != ""
-		l.Servers, l.Server = p.logins, httpx.HostOf(endpoint)
+		l.Servers, l.Server = &p.clients.logins, httpx.HostOf(endpoint)
 		return l, err
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
@@ -32,11 +31,16 @@ func serveAnswers(t *testing.T, answers ...string) *server {
 
 func openLogin(t *testing.T, url, fields string) *Poster {
 	t.Helper()
+	return openLoginInRun(t, newCache(t.Context(), t), url, fields)
+}
+
+func openLoginInRun(t *testing.T, cache *tokens.Cache, url, fields string) *Poster {
+	t.Helper()
 	if !strings.Contains(fields, `"token":`) {
 		fields += `, "token": "data.access_token"`
 	}
 	base, _, _ := strings.Cut(url, "?")
-	return open(t, base, `, "auth": {"type": "login", "url": "`+url+`", `+fields+`}`, egress.Network{})
+	return openInRun(t, cache, base, `, "auth": {"type": "login", "url": "`+url+`", `+fields+`}`, egress.Network{})
 }
 
 // spendToken obtains a token and reports it as rejected.
@@ -71,9 +75,9 @@ func TestRefreshTokenRotates(t *testing.T) {
 func TestLoginsShareChainUntilRefreshSecretChanges(t *testing.T) {
 	s := serveAnswers(t, `200 {"access_token": "a", "refresh_token": "R1"}`)
 	const fields = `"body": "refresh_token=${secret:r}&c=${secret:c}", "secrets": {"r": {"from_env": "REFRESH"}, "c": {"from_env": "CLIENT"}}`
-	cache := tokens.NewCache(t.Context(), nil, cluster.Claim{})
+	cache := newCache(t.Context(), t)
 	defer cache.Close()
-	posters := []*Poster{openLogin(t, s.URL, fields).UseTokens(cache), openLogin(t, s.URL, fields+`, "prefix": ""`).UseTokens(cache)}
+	posters := []*Poster{openLoginInRun(t, cache, s.URL, fields), openLoginInRun(t, cache, s.URL, fields+`, "prefix": ""`)}
 	for _, secrets := range [][2]string{{"R0", "1"}, {"R0", "2"}, {"S0", "2"}} {
 		t.Setenv("REFRESH", secrets[0])
 		t.Setenv("CLIENT", secrets[1])
@@ -94,9 +98,9 @@ func TestStopFinishesRefreshAndStartsNone(t *testing.T) {
 		stop()
 		_, _ = fmt.Fprint(w, `{"access_token": "a", "refresh_token": "R1"}`)
 	})
-	cache := tokens.NewCache(run, nil, cluster.Claim{Held: t.Context()})
+	cache := newCache(run, t)
 	defer cache.Close()
-	p := openLogin(t, s.URL, `"body": "refresh_token=R0"`).UseTokens(cache)
+	p := openLoginInRun(t, cache, s.URL, `"body": "refresh_token=R0"`)
 	if err := p.spendToken(run); err != nil {
 		t.Errorf("the refresh was cut off: %v", err)
 	}
@@ -205,8 +209,8 @@ func TestIdlePosterRefreshes(t *testing.T) {
 	refreshed, done := context.WithTimeout(t.Context(), long.Timeout())
 	defer done()
 	s := serve(t, func(http.ResponseWriter, *http.Request) { done() })
-	cache := tokens.NewCache(t.Context(), nil, cluster.Claim{})
-	openLogin(t, s.URL, `"body": "refresh_token=R0"`).UseTokens(cache)
+	cache := newCache(t.Context(), t)
+	openLoginInRun(t, cache, s.URL, `"body": "refresh_token=R0"`)
 	<-refreshed.Done()
 	if cache.Close(); len(s.headerValues("Content-Type")) == 0 {
 		t.Error("got no refresh in the background")

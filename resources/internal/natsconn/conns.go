@@ -49,29 +49,17 @@ import (
 // ErrClosed is returned when a Conn is used after its connection was closed.
 var ErrClosed = errors.New("the connection was closed")
 
-// Options configures all connections of a node.
-type Options struct {
-	Guard *egress.Guard // nil means the strictest egress guard
-	Name  string        // the client name that servers show, such as drm/1.2.0
-	Log   *slog.Logger  // nil disables logging
-}
-
 // Conns is the pool of a node's NATS connections. It is safe for concurrent use.
 type Conns struct {
-	o Options
-
+	guard *egress.Guard
+	name  string
+	log   *slog.Logger
 	links pool.Pool[Target, *link]
 }
 
-// New returns an empty pool. The pool needs no closing, but each Conn does.
-func New(o Options) *Conns {
-	if o.Guard == nil {
-		o.Guard = &egress.Guard{}
-	}
-	if o.Log == nil {
-		o.Log = slog.New(slog.DiscardHandler)
-	}
-	return &Conns{o: o}
+// New returns an empty pool, whose connections servers show under name. The pool needs no closing, but each Conn does.
+func New(guard *egress.Guard, name string, log *slog.Logger) *Conns {
+	return &Conns{guard: guard, name: name, log: log}
 }
 
 // Open returns a reference to the shared connection for t, which must have passed Check. It connects in the background;
@@ -79,7 +67,7 @@ func New(o Options) *Conns {
 func (c *Conns) Open(t Target) *Conn {
 	return &Conn{conns: c, share: c.links.Open(t, func() *link {
 		ctx, cancel := context.WithCancel(context.Background())
-		l := &link{Options: c.o, target: t, cancel: cancel, done: make(chan struct{})}
+		l := &link{Conns: c, target: t, cancel: cancel, done: make(chan struct{})}
 		l.current = linkState{err: errPending, superseded: make(chan struct{})}
 		go l.run(ctx)
 		return l
@@ -178,7 +166,7 @@ var errPending = errors.New("no response yet")
 
 // link maintains the connection to one target.
 type link struct {
-	Options
+	*Conns
 	target   Target
 	refusals refusalListeners
 	secrets  secrets.Set // those that were sent
@@ -226,7 +214,7 @@ func (l *link) run(ctx context.Context) {
 		err = l.secrets.HideError(err)
 		l.setState(linkState{err: err})
 		delay := backoff.Next(uptime)
-		l.Log.Warn("no connection to NATS; trying again", "url", l.target.URL, "in", delay.Round(time.Millisecond), "err", err)
+		l.log.Warn("no connection to NATS; trying again", "url", l.target.URL, "in", delay.Round(time.Millisecond), "err", err)
 		if fence.Wait(ctx, delay) != nil {
 			return
 		}
@@ -265,7 +253,7 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 	for server := range strings.SplitSeq(l.target.URL, ",") {
 		o.Servers = append(o.Servers, httpx.ASCIIURL(strings.TrimSpace(server)))
 	}
-	o.Name = l.Name
+	o.Name = l.name
 	o.AllowReconnect, o.IgnoreDiscoveredServers = false, true
 	o.Timeout, o.FlusherTimeout = timeouts.NATSConnect.Duration(), writeTimeout
 	o.PingInterval, o.MaxPingsOut = pingInterval, maxPingsOut
@@ -279,7 +267,7 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 		return nil, nil, err
 	}
 	o.Secure = l.target.requiresTLS() // the client then refuses a server without TLS
-	d := &dialer{ctx: ctx, plain: l.Guard.Dialer(egress.Network{}), tls: handshake.Config, requiresTLS: o.Secure}
+	d := &dialer{ctx: ctx, plain: l.guard.Dialer(egress.Network{}), tls: handshake.Config, requiresTLS: o.Secure}
 	// the dialer resolves names, so that the guard checks the resulting addresses
 	o.SkipHostLookup, o.CustomDialer = true, d
 	conn, err := o.Connect()
@@ -296,7 +284,7 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 // handleError logs an error of the server, and passes a permission violation to the listeners. It closes a connection
 // whose inbox is refused: the client subscribes to that only once, and gets no replies without it.
 func (l *link) handleError(conn *nats.Conn, _ *nats.Subscription, err error) {
-	l.Log.Warn("NATS reported an error", "url", l.target.URL, "err", l.secrets.HideError(err))
+	l.log.Warn("NATS reported an error", "url", l.target.URL, "err", l.secrets.HideError(err))
 	if !errors.Is(err, nats.ErrPermissionViolation) {
 		return
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"testing"
 	"testing/synctest"
@@ -23,7 +24,7 @@ var testTimeout = long.Timeout()
 
 // newLocalConns returns Conns that may connect to loopback addresses.
 func newLocalConns() *Conns {
-	return New(Options{Guard: &egress.Guard{AllowLoopback: true}, Name: "drm/test"})
+	return New(&egress.Guard{AllowLoopback: true}, "drm/test", slog.New(slog.DiscardHandler))
 }
 
 // decodeTarget decodes a target from a spec.

@@ -3,6 +3,7 @@
 package natsconn
 
 import (
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -74,7 +75,7 @@ func TestConnectsAgain(t *testing.T) {
 func TestGuardBlocksForbiddenAddresses(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
-	c := New(Options{}).Open(mustTarget(t, srv.URL, ""))
+	c := New(&egress.Guard{}, "", slog.New(slog.DiscardHandler)).Open(mustTarget(t, srv.URL, ""))
 	defer c.Close()
 	if err := awaitConnectError(t, c, 200*time.Millisecond); !egress.IsBlocked(err) {
 		t.Fatalf("want it refused by the guard, have %v", err)

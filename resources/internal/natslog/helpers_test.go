@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"testing"
 	"time"
 
@@ -67,7 +68,7 @@ func (r *rig) open(fields string) *Stream {
 	if err := spec.Check(); err != nil {
 		r.t.Fatal(err)
 	}
-	conns := natsconn.New(natsconn.Options{Guard: &egress.Guard{AllowLoopback: true}})
+	conns := natsconn.New(&egress.Guard{AllowLoopback: true}, "", slog.New(slog.DiscardHandler))
 	s := Open(spec, Options{Conns: conns, Consumer: "drm-webhook-shop", Room: 1000, AckWait: r.ackWait})
 	r.t.Cleanup(s.Close)
 	return s

@@ -83,7 +83,7 @@ func NewEvent(key cluster.Key, topic, typ, id string, d Data) events.Event {
 // Notifier holds the dependencies that the notices of many resources share.
 type Notifier struct {
 	Book    *state.Book
-	Publish func(context.Context, []events.Event) []events.Receipt // nil: the node has no topics
+	Publish func(context.Context, []events.Event) []events.Receipt
 	Log     *slog.Logger
 
 	batcher *limit.Batcher[events.Event, batchResult]
@@ -94,13 +94,8 @@ func NewNotifier(book *state.Book, publish func(context.Context, []events.Event)
 	return &Notifier{book, publish, log, limit.NewBatcher[events.Event, batchResult](maxBatch, maxBatchesInFlight)}
 }
 
-var errNoTopics = errors.New("this program has no topics")
-
 // PublishEvent publishes e, unless an earlier holder has published an event with its ID.
 func (n *Notifier) PublishEvent(ctx context.Context, e events.Event) error {
-	if n.Publish == nil {
-		return errNoTopics
-	}
 	if err := n.publishBatched(ctx, e); !errors.Is(err, events.ErrConflict) {
 		return err
 	}
@@ -162,13 +157,9 @@ type Outbox struct {
 	rev      int64 // of stored
 }
 
-// Open returns the Outbox of a run, or nil if the spec has no topic or n is nil. The caller must close it.
+// Open returns the Outbox of a run, or nil if the spec has no topic. The caller must close it.
 func (n *Notifier) Open(c *cluster.Claim, s Spec) *Outbox {
-	if n == nil || s.Topic == "" {
-		return nil
-	}
-	if n.Publish == nil {
-		n.Log.Warn("notify has no effect", "kind", c.Key.Kind, "resource", c.Key.ID, "err", errNoTopics)
+	if s.Topic == "" {
 		return nil
 	}
 	o := &Outbox{notifier: n, key: c.Key, topic: s.Topic, runState: n.Book.Page(*c), done: make(chan struct{})}

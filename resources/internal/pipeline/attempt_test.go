@@ -80,7 +80,7 @@ func TestSkippedRetryKeepsItsError(t *testing.T) {
 		var skipped atomic.Int64
 		for range 200 {
 			all.Go(func() {
-				c := &Connector{Kind: &s.kind, Reporter: s}
+				c := &Connector{Env: s.env, Servers: &s.env.PollServers, Reporter: s}
 				for range 2 {
 					if _, f := c.Admit(t.Context(), Attempt{Timeout: time.Second, Continuous: true}); f == nil {
 						time.Sleep(time.Second)
@@ -112,14 +112,14 @@ func TestOverloadHoldsBackOnlyFirstAttempts(t *testing.T) {
 			}
 		}
 		for range 100 {
-			go connect(&Connector{Kind: &s.kind, Reporter: s})
+			go connect(&Connector{Env: s.env, Servers: &s.env.PollServers, Reporter: s})
 		}
 		if time.Sleep(time.Second / 2); !limit.FindCPU(ctx).IsOverloaded() { // of simultaneous callers, only one takes the first reading
 			t.Fatal("want an overload during the logins")
 		}
 		const later = 6500 * time.Millisecond
 		time.Sleep(time.Until(began.Add(later)))
-		if connect(&Connector{Kind: &s.kind, Reporter: s, hasTried: true}); attempts.Load() != 6 || time.Since(began) != later {
+		if connect(&Connector{Env: s.env, Servers: &s.env.PollServers, Reporter: s, hasTried: true}); attempts.Load() != 6 || time.Since(began) != later {
 			t.Errorf("want five first attempts and a reconnect after %v, got %d after %v", later, attempts.Load(), time.Since(began))
 		}
 	})

@@ -107,7 +107,7 @@ func (f *Feed) Queue(b *Batch) (complete bool, err error) {
 			complete = false
 		}
 	}
-	if f.observer != nil {
+	if f.env.Sample != nil {
 		return complete, f.Flush()
 	}
 	return complete, nil

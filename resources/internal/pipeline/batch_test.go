@@ -3,7 +3,6 @@ package pipeline
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
@@ -47,9 +47,9 @@ func TestFeedWithoutBufferQueuesALongListInParts(t *testing.T) {
 		dropped := 0
 		meter := metrics.Meter{Dropped: func(_, _ string, n int) { dropped += n }}
 		hang := func(ctx context.Context, _ sink.Message) error { <-ctx.Done(); return ctx.Err() }
-		kind := &Kind{Meter: meter, Log: slog.New(slog.DiscardHandler), Sinks: sink.NewSet(sink.Options{Receive: hang})}
+		env := newEnv(meter, sink.Output{Receive: hang})
 		ctx, stop := context.WithCancel(t.Context())
-		f := kind.Open(ctx, cluster.Claim{Held: ctx, Report: func(cluster.Condition) {}}, Config{})
+		f := Open(ctx, env, cluster.Claim{Held: ctx, Report: func(cluster.Condition) {}}, Config{})
 		data := []byte("[" + strings.Repeat("1234,", count-1) + "1234]")
 		list := ToItems(expr.ParseData(data))
 		go func() {
@@ -70,7 +70,7 @@ func TestFeedWithoutBufferQueuesALongListInParts(t *testing.T) {
 // A source must not forget a message at which the run has ended, although the sink has all that was queued.
 func TestMessageWithUnqueuedItemsIsNotSettled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newRig(t, `{}`, cluster.Claim{}).kind.Open(t.Context(), cluster.Claim{Held: t.Context(), Report: func(cluster.Condition) {}}, Config{})
+		f := Open(t.Context(), kindenv.New(kindenv.Offline()), cluster.Claim{Held: t.Context(), Report: func(cluster.Condition) {}}, Config{})
 		for range FlushCount - 1 {
 			_ = f.Push(&Item{Data: []byte("1")})
 		}

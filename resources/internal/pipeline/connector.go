@@ -14,6 +14,7 @@ import (
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/metrics/rates"
 	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/pacing"
 )
 
@@ -26,8 +27,9 @@ type Reporter interface {
 
 // Connector decides when one connection is made again, and reports its state. It is not safe for concurrent use.
 type Connector struct {
-	Kind     *Kind
-	Key      cluster.Key // without an ID if the connection is shared
+	Env      *kindenv.Env
+	Servers  *limit.Servers // admits the attempts of all connections of the kind
+	Key      cluster.Key    // without an ID if the connection is shared
 	Reporter Reporter
 	Gauge    *Gauge // nil if the Reporter counts the connection
 	Backoff  pacing.Pauses
@@ -44,12 +46,12 @@ type Connector struct {
 }
 
 // NewConnector returns the Connector for the feed's own connection. past is Claim.Past, whose backoff it continues.
-func (f *Feed) NewConnector(r *pacing.Reconnect, past *cluster.Condition) Connector {
+func (f *Feed) NewConnector(servers *limit.Servers, r *pacing.Reconnect, past *cluster.Condition) Connector {
 	failures := 0
 	if past != nil {
 		failures = past.Attempts
 	}
-	return Connector{Kind: f.kind, Key: f.key, Reporter: f, Gauge: &f.Gauge, Backoff: r.Pauses(failures), Secrets: f.Tokens.Secrets}
+	return Connector{Env: f.env, Servers: servers, Key: f.key, Reporter: f, Gauge: &f.Gauge, Backoff: r.Pauses(failures), Secrets: f.Tokens.Secrets}
 }
 
 // Run calls connect again and again, with the delay that each Failure asks for. connect makes one attempt, and returns
@@ -137,7 +139,7 @@ func (c *Connector) Admit(ctx context.Context, a Attempt) (release func(), _ *Fa
 			isProbe, err = c.awaitPausedHost(ctx, a.Server)
 		}
 		if err == nil {
-			c.turn, release, err = a.Await(ctx, c.Kind.Budgets, &c.Kind.Servers)
+			c.turn, release, err = a.Await(ctx, c.Env.Budgets, c.Servers)
 		}
 		if f, ok := err.(*Failure); ok { //nolint:errorlint // Prepare returns it unwrapped
 			return nil, f
@@ -182,12 +184,12 @@ func (c *Connector) CountAttempt(server string, f *Failure) {
 	c.RecordResponse(server, f)
 	if f == nil {
 		c.retriedAuth = false
-		c.Kind.Meter.Connect(c.Key.Kind, metrics.ConnectOK)
+		c.Env.Meter.Connect(c.Key.Kind, metrics.ConnectOK)
 		return
 	}
-	c.Kind.Meter.Connect(c.Key.Kind, f.Result)
+	c.Env.Meter.Connect(c.Key.Kind, f.Result)
 	if c.Key.ID != "" {
-		c.Kind.Meter.Rates.Count(c.Key, rates.Errors, 1)
+		c.Env.Meter.Rates.Count(c.Key, rates.Errors, 1)
 	}
 }
 

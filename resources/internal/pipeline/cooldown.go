@@ -20,7 +20,7 @@ var errHostPaused = errors.New("the server reported too many requests for severa
 
 // RecordResponse tells the node's limit.Cooldowns how server has responded. f is nil for a success.
 func (c *Connector) RecordResponse(server string, f *Failure) {
-	cooldowns := &c.Kind.Budgets.Cooldowns
+	cooldowns := &c.Env.Budgets.Cooldowns
 	switch {
 	case f == nil:
 		if c.wasServed = true; cooldowns.HasRefused(server) {
@@ -35,7 +35,7 @@ func (c *Connector) RecordResponse(server string, f *Failure) {
 // applyRetry ends the cooldowns that would hold up the first attempt of a run that an operator's retry has caused.
 func (c *Connector) applyRetry(ctx context.Context, server string) {
 	if !c.hasTried && stall.IsRetry(ctx) {
-		c.Kind.Budgets.Cooldowns.End(server, c.Secrets.HashCredentials())
+		c.Env.Budgets.Cooldowns.End(server, c.Secrets.HashCredentials())
 	}
 	c.hasTried = true
 }
@@ -43,7 +43,7 @@ func (c *Connector) applyRetry(ctx context.Context, server string) {
 // checkCooldown returns a Failure while server has asked this account to wait, and reports whether it is paused for
 // all.
 func (c *Connector) checkCooldown(server string) (_ *Failure, isPaused bool) {
-	cooldowns := &c.Kind.Budgets.Cooldowns
+	cooldowns := &c.Env.Budgets.Cooldowns
 	if !cooldowns.HasRefused(server) {
 		return nil, false
 	}
@@ -62,5 +62,5 @@ func (c *Connector) awaitPausedHost(ctx context.Context, server string) (isProbe
 	defer func(began time.Time) { c.PausedFor += time.Since(began) }(time.Now())
 	c.showTrying(control.StateWaiting, nil)
 	defer times.CallAfter(longPause, func() { c.showTrying(control.StateWaiting, errHostPaused) })()
-	return c.Kind.Budgets.Cooldowns.Await(ctx, server, c.wasServed)
+	return c.Env.Budgets.Cooldowns.Await(ctx, server, c.wasServed)
 }

@@ -11,20 +11,19 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/specs/secrets"
-	"github.com/drm-cluster/drm/metrics"
-	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // quotaServer counts the requests of a node, and refuses them for an hour while it is full.
 type quotaServer struct {
 	Reporter
-	kind            Kind
+	env             *kindenv.Env
 	isFull          atomic.Bool
 	requests, waits atomic.Int64 // waits that have shown a reason
 }
 
 func newQuotaServer() *quotaServer {
-	s := &quotaServer{kind: Kind{Budgets: pacing.NewBudgets(func() int { return 1 }, metrics.Meter{})}}
+	s := &quotaServer{env: kindenv.New(kindenv.Offline())}
 	s.isFull.Store(true)
 	return s
 }
@@ -39,7 +38,7 @@ func (s *quotaServer) ShowTrying(_ string, reason error) {
 func (s *quotaServer) start(ctx context.Context, accounts ...int) int64 {
 	before := s.requests.Load()
 	for _, account := range accounts {
-		c := &Connector{Kind: &s.kind, Reporter: s, Secrets: secrets.NewSet(fmt.Appendf(nil, `{"auth": {"token": "%d"}}`, account))}
+		c := &Connector{Env: s.env, Servers: &s.env.PollServers, Reporter: s, Secrets: secrets.NewSet(fmt.Appendf(nil, `{"auth": {"token": "%d"}}`, account))}
 		go func() {
 			_, f := c.Admit(ctx, Attempt{Server: "host"})
 			if f != nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/pacing"
@@ -60,7 +61,7 @@ func TestOnlyRejectedCredentialsAreAuthFailed(t *testing.T) {
 func TestOneRetryAfterARenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, `{}`, cluster.Claim{})
-		c := r.NewConnector(new(pacing.DefaultReconnect(time.Second, time.Minute)), nil)
+		c := r.NewConnector(&limit.Servers{}, new(pacing.DefaultReconnect(time.Second, time.Minute)), nil)
 		var immediate []bool
 		var last time.Time
 		err := c.Run(t.Context(), func() *Failure {

@@ -11,28 +11,14 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/state"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/metrics/rates"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/notice"
-	"github.com/drm-cluster/drm/resources/internal/pacing"
 	"github.com/drm-cluster/drm/resources/internal/relink"
 	"github.com/drm-cluster/drm/resources/internal/sample"
 	"github.com/drm-cluster/drm/resources/internal/sink"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
-
-// Kind holds the dependencies that the feeds of one kind share on a node. It must not be copied after first use.
-type Kind struct {
-	Sinks   *sink.Set
-	Book    *state.Book // nil: tokens are not stored
-	Budgets *pacing.Budgets
-	Meter   metrics.Meter
-	Log     *slog.Logger
-	Notices *notice.Notifier // nil: notify has no effect
-
-	Servers limit.Servers // admits the attempts to connect
-}
 
 // Config describes the feed of one run.
 type Config struct {
@@ -87,7 +73,7 @@ type Feed struct {
 	Tokens *tokens.Cache // shared by the source and the sink
 	Gauge  Gauge         // of the feed's own connection, if it has one
 
-	kind   *Kind
+	env    *kindenv.Env
 	ctx    context.Context // of the run
 	config Config
 	key    cluster.Key
@@ -96,9 +82,6 @@ type Feed struct {
 	buffer sink.Buffer[Item]
 	status status
 	pacer  limit.Pacer
-	// observer is told what the rules make of each message, and of all problems. It is nil unless the spec is tried on
-	// a sample.
-	observer *sample.Run
 
 	deliveryCtx context.Context             // see DeliveryContext
 	isOpen      atomic.Pointer[func() bool] // see WatchConnection; nil until then
@@ -118,19 +101,20 @@ type Feed struct {
 }
 
 // Open returns the Feed of a run with the context ctx. The caller must close it.
-func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
-	observer := sample.From(ctx)
-	if observer != nil {
+func Open(ctx context.Context, env *kindenv.Env, c cluster.Claim, config Config) *Feed {
+	if env.Sample != nil {
 		config.Buffer = nil // Queue flushes, which keeps the report in order
 	}
-	f := &Feed{kind: k, ctx: ctx, config: config, key: c.Key, epoch: c.Epoch, node: unique.Make(c.Node), Tokens: tokens.NewCache(ctx, k.Book, c)}
-	f.observer, f.pacer = observer, limit.NewPacer(ctx)
+	f := &Feed{
+		env: env, ctx: ctx, config: config, key: c.Key, epoch: c.Epoch, node: unique.Make(c.Node),
+		Tokens: tokens.NewCache(ctx, env.Book, c), pacer: limit.NewPacer(ctx),
+	}
 	f.SetReplays(config.Replays)
 	f.SetHasPosition(config.Replays)
-	f.Gauge.meter, f.Gauge.kind = &k.Meter, c.Key.Kind
+	f.Gauge.meter, f.Gauge.kind = &env.Meter, c.Key.Kind
 	f.status.ctx, f.status.publish, f.status.secrets = ctx, c.Report, f.Tokens.Secrets
 	c.Report = f.status.setCondition
-	f.status.notices = k.Notices.Watch(ctx, &c, config.Notify)
+	f.status.notices = env.Notices.Watch(ctx, &c, config.Notify)
 	f.status.report = c.Report
 	f.Tokens.OnCheck, f.Tokens.Rules = f.status.showRefresh, config.Rules
 	if config.Buffer == nil {
@@ -139,8 +123,7 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 		defer beginGrace()
 	}
 	f.deliveryCtx = c.Held
-	f.buffer.Open(k.Sinks, config.Sink, config.Buffer, c, (*owner)(f))
-	f.buffer.Sink.UseTokens(f.Tokens)
+	f.buffer.Open(env.Sinks, config.Sink, config.Buffer, c, f.Tokens, (*owner)(f))
 	f.buffer.Sink.SyncWhile(&f.hasPosition)
 	f.Tokens.AssignLoginsToSink()
 	if config.Acks != nil {
@@ -177,21 +160,24 @@ func (f *Feed) Pace() { f.pacer.Pace(f.ctx) }
 // CountMessage counts a message from the source. On a congested node, it first waits for the feed's turn at the CPU.
 func (f *Feed) CountMessage() {
 	f.Pace()
-	f.kind.Meter.Receive(f.key.Kind)
-	f.kind.Meter.Rates.Count(f.key, rates.Messages, 1)
+	f.env.Meter.Receive(f.key.Kind)
+	f.env.Meter.Rates.Count(f.key, rates.Messages, 1)
 }
 
 // RecordMessage notes the time and size of a message, and copies it to clients that tail the resource.
 func (f *Feed) RecordMessage(at time.Time, subject string, data []byte) {
 	f.socket.CountRead(len(data))
-	f.kind.Meter.Rates.Record(f.key, f.epoch, at, subject, data)
+	f.env.Meter.Rates.Record(f.key, f.epoch, at, subject, data)
 }
+
+// Sample returns the run of drm validate --sample, or nil on a node.
+func (f *Feed) Sample() *sample.Run { return f.env.Sample }
 
 // Observe adds a step that only the kind sees, such as "duplicate", to the report of a sample. On a node it does
 // nothing.
 func (f *Feed) Observe(step, id string, data any) {
-	if f.observer != nil {
-		f.observer.AddData(step, id, data)
+	if f.env.Sample != nil {
+		f.env.Sample.AddData(step, id, data)
 	}
 }
 
@@ -203,8 +189,8 @@ func (f *Feed) formatID(position uint64) string { return fmt.Sprintf("%d-%d", f.
 // Push queues an item. It may block, as buffer.on_full says. It returns sink.ErrFull if the item was dropped, which has
 // been accounted for, and another error if the run has ended.
 func (f *Feed) Push(i *Item) error {
-	if f.observer != nil {
-		f.observer.AddItem(i.ID, i.Data)
+	if f.env.Sample != nil {
+		f.env.Sample.AddItem(i.ID, i.Data)
 	}
 	f.queued.Add(1)
 	f.releasePosition()
@@ -224,7 +210,7 @@ func (f *Feed) Drop(reason string, cause error, since time.Time) {
 
 // CountLoss is Drop for n messages, whose gap the caller queues.
 func (f *Feed) CountLoss(reason string, n int, cause error) {
-	f.kind.Meter.Drop(f.key.Kind, reason, n)
+	f.env.Meter.Drop(f.key.Kind, reason, n)
 	f.recordLoss(n, cause)
 }
 
@@ -267,11 +253,11 @@ func (f *Feed) IsSettled(position uint64) bool { return position <= f.Settled() 
 // Log logs a message with the resource's attributes, and hides secrets in errors. A logger for each resource would cost
 // several hundred bytes.
 func (f *Feed) Log(level slog.Level, message string, args ...any) {
-	if !f.kind.Log.Enabled(f.ctx, level) {
+	if !f.env.Log.Enabled(f.ctx, level) {
 		return
 	}
 	r := slog.NewRecord(time.Now(), level, message, 0) // Logger.Log would walk the stack only to find this line
 	r.AddAttrs(slog.String("kind", f.key.Kind), slog.String("resource", f.key.ID), slog.Int64("epoch", f.epoch), f.config.Address)
 	r.Add(f.Tokens.Secrets.HideArgs(args)...)
-	_ = f.kind.Log.Handler().Handle(f.ctx, r) // there is nowhere to report the error
+	_ = f.env.Log.Handler().Handle(f.ctx, r) // there is nowhere to report the error
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"regexp"
 	"strings"
 	"sync"
@@ -16,9 +15,11 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/expr"
-	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/sink"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
@@ -49,14 +50,15 @@ func newRig(t *testing.T, rules string, c cluster.Claim) *rig {
 		t.Fatal(err)
 	}
 	meter := metrics.Meter{Dropped: func(_, reason string, n int) { r.dropped[reason] += n }}
-	kind := &Kind{Budgets: &pacing.Budgets{}, Meter: meter, Log: slog.New(slog.DiscardHandler), Sinks: sink.NewSet(sink.Options{Meter: meter, Receive: r.receive})}
+	env := newEnv(meter, sink.Output{Receive: r.receive})
+	env.Book = statetest.Run(t, state.EmptyStore{})
 	c.Key, c.Epoch, c.Held = cluster.Key{Kind: "test", ID: "a"}, 7, t.Context()
 	c.Report = func(c cluster.Condition) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.condition = c
 	}
-	r.Feed = kind.Open(t.Context(), c, Config{EmitGaps: true, Buffer: &sink.BufferSpec{OnFull: sink.FullDropOldest}})
+	r.Feed = Open(t.Context(), env, c, Config{EmitGaps: true, Buffer: &sink.BufferSpec{OnFull: sink.FullDropOldest}})
 	r.Show(cluster.Condition{State: control.StateConnected})
 	t.Cleanup(func() {
 		r.CloseBuffer(nil)
@@ -231,4 +233,11 @@ func TestStatusShowsAFailedRefresh(t *testing.T) {
 			r.expectError("")
 		})
 	}
+}
+
+// newEnv returns an Env without a node.
+func newEnv(meter metrics.Meter, to sink.Output) *kindenv.Env {
+	c := kindenv.Offline()
+	c.Meter, c.Output = meter, to
+	return kindenv.New(c)
 }

@@ -34,10 +34,10 @@ func (f *Feed) FindGapBefore(c cluster.Claim) *sink.Gap {
 	if g != nil {
 		f.Tokens.Secrets.Exempt(g.Reason)
 	}
-	if c.Change != cluster.ChangeNew || f.kind.Book == nil {
+	if c.Change != cluster.ChangeNew {
 		return g
 	}
-	switch origin, err := control.ReadOrigin(f.ctx, f.kind.Book.Store(), f.key); {
+	switch origin, err := control.ReadOrigin(f.ctx, f.env.Book.Store(), f.key); {
 	case err != nil:
 		return &sink.Gap{Reason: "the resource may have been removed and put again; etcd could not be asked"}
 	case origin.Pruned != 0:

@@ -59,7 +59,7 @@ func (r *ItemRules[E]) identifyItem(f *Feed, env E) string {
 	switch {
 	case err != nil:
 		f.findings.id.warned.Store(true) // this warning says more
-		f.observer.Fail(err)
+		f.env.Sample.Fail(err)
 		f.showWarning(fmt.Errorf("%w; the message is delivered without an id of its own", err))
 	case id != "" && !f.findings.id.found.Load() && !strings.Contains(id, NilText):
 		f.recordFound(&f.findings.id, problemOfID)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strconv"
 	"strings"
 	"sync"
@@ -78,7 +77,8 @@ func (f *movingFeed) open(t *testing.T, config Config, to string, state sinkStat
 		t.Fatal(err)
 	}
 	meter := metrics.Meter{Dropped: func(_, _ string, n int) { f.dropped.Add(int64(n)) }}
-	kind := &Kind{Log: slog.New(slog.DiscardHandler), Meter: meter, Sinks: sink.NewSet(sink.Options{
+	env := newEnv(meter, sink.Output{})
+	env.Sinks = sink.NewSet(sink.Options{
 		ReceiveBatch: func(ctx context.Context, batch []sink.Message) error {
 			err := f.respond(ctx, len(batch))
 			if err == nil {
@@ -93,12 +93,12 @@ func (f *movingFeed) open(t *testing.T, config Config, to string, state sinkStat
 			}
 			return receipts
 		},
-	})}
+	})
 	held, loseClaim := context.WithCancel(context.WithValue(t.Context(), stall.GuardKey{}, &f.guard))
 	f.loseClaim = loseClaim
 	ctx, cancel := context.WithCancel(held)
 	report := func(c cluster.Condition) { f.condition.Store(&c) }
-	f.Feed = kind.Open(ctx, cluster.Claim{Key: cluster.Key{Kind: "test", ID: "a"}, Held: held, Report: report}, config)
+	f.Feed = Open(ctx, env, cluster.Claim{Key: cluster.Key{Kind: "test", ID: "a"}, Held: held, Report: report}, config)
 	f.Show(cluster.Condition{State: control.StateConnected})
 	f.stop = sync.OnceFunc(func() {
 		cancel()

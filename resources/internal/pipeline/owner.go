@@ -45,7 +45,7 @@ func (o *owner) MeasureMemory(i *Item) int {
 
 // DroppedOverBudget accounts for a message for which the node had no memory.
 func (o *owner) DroppedOverBudget(cause error) {
-	o.kind.Meter.Drop(o.key.Kind, metrics.DropBufferFull, 1)
+	o.env.Meter.Drop(o.key.Kind, metrics.DropBufferFull, 1)
 	o.recordOverflow(1, cause)
 }
 
@@ -74,7 +74,7 @@ func (o *owner) Fill(m *sink.Message, i *Item) bool {
 
 // Missed implements sink.Owner.
 func (o *owner) Missed(g sink.Gap) bool {
-	o.kind.Meter.Miss(o.key.Kind, g.Length())
+	o.env.Meter.Miss(o.key.Kind, g.Length())
 	return o.config.EmitGaps
 }
 
@@ -84,7 +84,7 @@ func (o *owner) Dropped(reason string, n int) {
 	if n == 0 || stopped && o.config.Buffer == nil && o.replays.Load() {
 		return
 	}
-	o.kind.Meter.Drop(o.key.Kind, reason, n)
+	o.env.Meter.Drop(o.key.Kind, reason, n)
 	switch {
 	case !stopped:
 		o.recordOverflow(n, errBufferFull)

@@ -74,7 +74,7 @@ func (f *Feed) ShowTrying(state string, reason error) { f.buffer.ShowTrying(stat
 
 // Warn shows a problem that has lost no message in the status, for troubleDuration. It logs the first of a series.
 func (f *Feed) Warn(problem error) {
-	f.observer.Warn(problem)
+	f.env.Sample.Warn(problem)
 	f.showWarning(problem)
 }
 
@@ -86,7 +86,7 @@ func (f *Feed) showWarning(problem error) {
 
 // LogProblem logs a problem that does not belong into the status, unless again says that it is a repetition.
 func (f *Feed) LogProblem(message string, problem error, again bool) {
-	f.observer.Warn(problem)
+	f.env.Sample.Warn(problem)
 	if !again {
 		f.Log(slog.LevelWarn, message, "err", problem)
 	}
@@ -104,15 +104,15 @@ func (f *Feed) showProblem(t problemType, problem error) {
 // observeProblems reports the problems that have lasted until the end of a sample. Package sample has its own words for
 // problemOfItems.
 func (f *Feed) observeProblems() {
-	if f.observer != nil && f.status.problems != nil {
-		f.observer.Fail(f.status.problems[problemOfID])
-		f.observer.Fail(f.status.problems[problemOfKind])
+	if f.env.Sample != nil && f.status.problems != nil {
+		f.env.Sample.Fail(f.status.problems[problemOfID])
+		f.env.Sample.Fail(f.status.problems[problemOfKind])
 	}
 }
 
 // recordLoss shows that n messages were lost in the status, for troubleDuration. It logs the first loss of a series.
 func (f *Feed) recordLoss(n int, cause error) {
-	f.observer.Fail(cause)
+	f.env.Sample.Fail(cause)
 	if f.status.addTrouble(n, cause) {
 		f.Log(slog.LevelWarn, "messages lost", "count", n, "err", cause)
 	}

@@ -31,7 +31,7 @@ func (f *Feed) CloseBuffer(completeUntil *time.Time) {
 		kept.place = f.config.FindPlace(f.limitToFailure(f.Position()))
 	}
 	stall.FindGuard(f.ctx).PutLeftover(&stall.Leftover{Messages: kept, Count: left.Count(), Discard: func() {
-		f.kind.Meter.Drop(f.key.Kind, metrics.DropStopped, left.Count())
+		f.env.Meter.Drop(f.key.Kind, metrics.DropStopped, left.Count())
 		f.Log(slog.LevelWarn, "messages lost", "count", left.Count(), "err", errStopped)
 	}})
 }
@@ -67,7 +67,7 @@ func (f *Feed) InheritedPlace() any {
 // open. With Config.HasGrace, that context outlasts the run as sink.Buffer.Close does. Close alone would not do, because
 // it takes no further messages, and a long response is queued in parts. held is Claim.Held.
 func (f *Feed) extendForGrace(held context.Context) (_ context.Context, begin func()) {
-	if !f.config.HasGrace || f.observer != nil {
+	if !f.config.HasGrace || f.env.Sample != nil {
 		return f.ctx, func() {}
 	}
 	extended, cancel := fence.WithCancel(held)

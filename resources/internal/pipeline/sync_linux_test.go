@@ -1,7 +1,6 @@
 package pipeline
 
 import (
-	"log/slog"
 	"os"
 	"path/filepath"
 	"testing"
@@ -10,17 +9,19 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // openFileFeed opens a feed whose source can wait, and whose sink is a file with the given fields.
-func openFileFeed(t testing.TB, set *sink.Set, fields string, replays bool) *Feed {
+func openFileFeed(t testing.TB, env *kindenv.Env, fields string, replays bool) *Feed {
 	config := Config{Replays: replays}
 	if err := specs.Decode([]byte(`{"type": "file", `+fields+`}`), &config.Sink); err != nil {
 		t.Fatal(err)
 	}
 	c := cluster.Claim{Key: cluster.Key{Kind: "test", ID: "a"}, Held: t.Context(), Report: func(cluster.Condition) {}}
-	f := (&Kind{Log: slog.New(slog.DiscardHandler), Sinks: set}).Open(t.Context(), c, config)
+	f := Open(t.Context(), env, c, config)
 	t.Cleanup(func() {
 		f.CloseBuffer(nil)
 		_ = f.Close(nil)
@@ -45,7 +46,7 @@ func countUnsynced(t *testing.T, path string) uint64 {
 // Lines are on the disk when they are settled, also in a file that a feed without a position has opened.
 func TestFileIsSyncedBeforeAPositionPasses(t *testing.T) {
 	dir := t.TempDir()
-	set := sink.NewSet(sink.Options{Dir: dir})
+	env := newEnv(metrics.Meter{}, sink.Output{Dir: dir})
 	deliver := func(f *Feed) (unsynced uint64) {
 		if err := f.Push(&Item{Data: []byte("1")}); err != nil || f.Flush() != nil || !f.IsSettled(f.Position()) {
 			t.Fatalf("the message was not delivered (%v)", err)
@@ -53,12 +54,12 @@ func TestFileIsSyncedBeforeAPositionPasses(t *testing.T) {
 		return countUnsynced(t, filepath.Join(dir, "sub", "a"))
 	}
 	const path = `"path": "sub/a"`
-	without := openFileFeed(t, set, path, false)
+	without := openFileFeed(t, env, path, false)
 	if deliver(without) == 0 {
 		t.Skip("the file system shows no unsynced pages")
 	}
 	for name, f := range map[string]*Feed{
-		"a position": openFileFeed(t, set, path, true), "sync": openFileFeed(t, set, path+`, "sync": true`, false),
+		"a position": openFileFeed(t, env, path, true), "sync": openFileFeed(t, env, path+`, "sync": true`, false),
 	} {
 		if n := deliver(f); n != 0 {
 			t.Errorf("with %s, %d pages are not synced; want 0", name, n)

@@ -107,7 +107,7 @@ func (x *exchange) acquireHost(ctx context.Context) error {
 	if x.isStreaming() { // some servers send no headers before the first event
 		hostLimit.Concurrency = 0
 	}
-	release, err := hostLimit.Await(ctx, x.set.o.Budgets, &x.set.o.Meter, x.timedOut)
+	release, err := hostLimit.Await(ctx, x.env.Budgets, &x.env.Meter, x.timedOut)
 	if err == nil {
 		x.releaseHost = release
 	}

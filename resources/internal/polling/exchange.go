@@ -63,7 +63,7 @@ func (x *exchange) run(ctx context.Context) error {
 		}
 		return x.countFailure(time.Since(startedAt), failure)
 	}
-	x.set.o.Meter.Poll(x.claim.Key.Kind, x.result, time.Since(startedAt))
+	x.env.Meter.Poll(x.claim.Key.Kind, x.result, time.Since(startedAt))
 	if !x.answer.Streamed {
 		limit.PaceStep(ctx) // before the response is parsed
 		return nil
@@ -75,16 +75,16 @@ func (x *exchange) run(ctx context.Context) error {
 	if x.stream.Feed != nil {
 		x.stream.Feed.WatchSocket(x.conn)
 	}
-	x.set.o.Meter.Connect(x.claim.Key.Kind, metrics.ConnectOK)
+	x.env.Meter.Connect(x.claim.Key.Kind, metrics.ConnectOK)
 	defer limit.FindProcessor(ctx).Continue(ctx)
 	return x.readStream(x.Question, x.body, timeout.Cancel)
 }
 
 // countFailure records a failed request in the metrics, and returns failure.
 func (x *exchange) countFailure(took time.Duration, failure *Trouble) error {
-	x.set.o.Meter.Poll(x.claim.Key.Kind, x.result, took)
+	x.env.Meter.Poll(x.claim.Key.Kind, x.result, took)
 	if x.isStreaming() {
-		x.set.o.Meter.Connect(x.claim.Key.Kind, failure.classify().Result)
+		x.env.Meter.Connect(x.claim.Key.Kind, failure.classify().Result)
 	}
 	return failure
 }
@@ -147,7 +147,7 @@ func (x *exchange) doRequest(ctx context.Context) error {
 func (x *exchange) fetch(ctx context.Context) (*httpclient.Response, error) {
 	r := httpclient.Request{
 		Method: x.spec.Method, URL: x.URL, Body: x.Body, Redirects: maxRedirects,
-		Header: http.Header{"Accept-Encoding": {"gzip"}}, Default: http.Header{"User-Agent": {x.set.o.Agent}},
+		Header: http.Header{"Accept-Encoding": {"gzip"}}, Default: http.Header{"User-Agent": {x.env.Agent}},
 		Finite: x.Events == nil || x.stream.Mode == stream.Never || x.stream.Finite && !x.isStreaming(),
 	}
 	r.Header.Set(cluster.FenceHeader, strconv.FormatInt(x.claim.Epoch, 10))

@@ -1,6 +1,7 @@
 package polling
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -11,11 +12,12 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/metrics"
-	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/stream"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // server records the headers of the requests that it receives.
@@ -66,18 +68,21 @@ func decodeSpec(t *testing.T, to, fields string) *Spec {
 // open returns a Loop for a test server, and the counts that it reports to the meter.
 func open(t *testing.T, to, fields string) (*Loop, map[string]int) {
 	t.Helper()
-	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
-	t.Cleanup(clients.Close)
 	results := map[string]int{}
 	var mu sync.Mutex
-	set := NewSet(Options{Clients: clients, Budgets: pacing.NewBudgets(func() int { return 2 }, metrics.Meter{}), Agent: "drm/test", Meter: metrics.Meter{
+	c := kindenv.Offline()
+	c.Guard.AllowLoopback, c.WorkingNodes, c.Agent = true, func() int { return 2 }, "drm/test"
+	c.Book = statetest.Run(t, state.EmptyStore{})
+	c.Meter = metrics.Meter{
 		Polls: func(kind, result string, _ time.Duration) {
 			mu.Lock()
 			defer mu.Unlock()
 			results[kind+" "+result]++
 		},
-	}})
-	return set.Loop(t.Context(), decodeSpec(t, to, fields), claim("a"), Last{}, newStream()), results
+	}
+	env := kindenv.New(c)
+	t.Cleanup(env.Clients.Close)
+	return newLoop(t.Context(), env, decodeSpec(t, to, fields), claim("a")), results
 }
 
 func claim(id string) cluster.Claim {
@@ -85,3 +90,9 @@ func claim(id string) cluster.Claim {
 }
 
 func newStream() *stream.Stream { return stream.New(new(stream.Defaults()), "") }
+
+// newLoop returns the Loop of a resource that has never polled.
+func newLoop(ctx context.Context, env *kindenv.Env, spec *Spec, c cluster.Claim) *Loop {
+	cache := tokens.NewCache(ctx, env.Book, cluster.Claim{Held: ctx})
+	return NewLoop(ctx, env, spec, c, cache, Last{}, newStream())
+}

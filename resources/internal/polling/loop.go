@@ -14,6 +14,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/relink"
 	"github.com/drm-cluster/drm/resources/internal/stream"
@@ -23,7 +24,7 @@ import (
 // Loop performs the polls of one run sequentially and reports the resource's condition. It is not safe for concurrent
 // use.
 type Loop struct {
-	set        *Set
+	env        *kindenv.Env
 	ctx        context.Context // no new work starts after it ends
 	claim      cluster.Claim   // with Spec cleared
 	spec       *Spec
@@ -52,18 +53,21 @@ type Outcome struct {
 	Asked time.Duration // see Answer.Asked
 }
 
-// Loop returns the Loop for a run that starts now. It does not connect. spec must have passed Check. events reads the
-// responses that are streams.
-func (s *Set) Loop(ctx context.Context, spec *Spec, c cluster.Claim, last Last, events *stream.Stream) *Loop {
+// NewLoop returns the Loop for a run that starts now. It does not connect. spec must have passed Check. cache has the
+// run's tokens and secrets, and events reads the responses that are streams.
+func NewLoop(ctx context.Context, env *kindenv.Env, spec *Spec, c cluster.Claim, cache *tokens.Cache, last Last, events *stream.Stream) *Loop {
 	now := time.Now()
 	l := &Loop{
-		set: s, ctx: ctx, claim: c, spec: spec, schedule: newSchedule(spec, c, now), condition: cluster.Condition{State: control.StateReady},
+		env: env, ctx: ctx, claim: c, spec: spec, schedule: newSchedule(spec, c, now), condition: cluster.Condition{State: control.StateReady},
 		stream: events, group: cmp.Or(spec.HostLimit.Group, httpx.HostOf(spec.URL)),
-		poster: s.o.Clients.Open(&httpclient.Target{Endpoint: spec.Endpoint}, spec.Network, 0),
+		poster: env.Clients.Open(&httpclient.Target{Endpoint: spec.Endpoint}, spec.Network, 0, cache), secrets: cache.Secrets, rules: cache.Rules,
 	}
-	l.connector = pipeline.Connector{Kind: &s.kind, Key: c.Key, Reporter: (*reporter)(l), Backoff: events.Reconnect.Pauses(l.schedule.failures)}
+	env.Clients.ShareToken(cache, l.poster)
+	l.connector = pipeline.Connector{
+		Env: env, Servers: &env.PollServers, Key: c.Key, Reporter: (*reporter)(l), Backoff: events.Reconnect.Pauses(l.schedule.failures), Secrets: cache.Secrets,
+	}
 	if events.Gauge == nil {
-		events.Gauge = pipeline.NewGauge(&s.o.Meter, c.Key.Kind)
+		events.Gauge = pipeline.NewGauge(&env.Meter, c.Key.Kind)
 	}
 	l.claim.Spec, l.claim.Past = nil, nil // avoid holding thousands of specs in memory twice
 	l.schedule.immediate = l.isStreaming()
@@ -82,17 +86,11 @@ func (s *Set) Loop(ctx context.Context, spec *Spec, c cluster.Claim, last Last, 
 	return l
 }
 
-// UseTokens makes the polls share the tokens and secrets of the run. Call it before the first poll.
-func (l *Loop) UseTokens(cache *tokens.Cache) {
-	l.set.o.Clients.ShareToken(cache, l.poster.UseTokens(cache))
-	l.secrets, l.connector.Secrets, l.rules = cache.Secrets, cache.Secrets, cache.Rules
-}
-
 // Run calls poll on schedule. It returns the cause when the context ends, or the first error of poll that is not a
 // *Trouble. Each poll runs on a temporary goroutine, so that idle loops keep small stacks.
 func (l *Loop) Run(poll func(began time.Time) (Outcome, error)) error {
 	defer l.closeStream()
-	defer l.describeHostLimit().Join(l.set.o.Budgets)()
+	defer l.describeHostLimit().Join(l.env.Budgets)()
 	for {
 		if err := l.awaitPoll(); err != nil {
 			return err

@@ -13,10 +13,8 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/fence"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
@@ -27,7 +25,7 @@ func runPolls(t *testing.T, fields string, n int, poll func() error) (began []ti
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	start := time.Now()
-	err := NewSet(Options{Clients: httpclient.NewClients(nil)}).Loop(ctx, decodeSpec(t, "https://api.example.com:443/", fields), claim("a"), Last{}, newStream()).Run(func(at time.Time) (Outcome, error) {
+	err := newLoop(ctx, kindenv.New(kindenv.Offline()), decodeSpec(t, "https://api.example.com:443/", fields), claim("a")).Run(func(at time.Time) (Outcome, error) {
 		if err := poll(); err != nil {
 			failed++
 			return Outcome{}, newTrouble("%w", err)
@@ -89,12 +87,12 @@ func TestIntervalEdited(t *testing.T) {
 // indefinitely. The state clears when polls are on time again, and one slow response does not set it.
 func TestPollsThatFallBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		set := NewSet(Options{Clients: httpclient.NewClients(nil), Budgets: pacing.NewBudgets(func() int { return 1 }, metrics.Meter{})})
+		env := kindenv.New(kindenv.Offline())
 		spec := decodeSpec(t, "https://api.example.com:443/", `, "interval": "2s", "jitter": 0, "host_limit": {"concurrency": 2}`)
 		var takes atomic.Int64 // the duration of a response
 		var running sync.WaitGroup
 		hold := func(ctx context.Context, c cluster.Claim) {
-			l := set.Loop(ctx, spec, c, Last{}, newStream())
+			l := newLoop(ctx, env, spec, c)
 			running.Go(func() {
 				_ = l.Run(func(time.Time) (Outcome, error) {
 					x := &exchange{Loop: l}
@@ -156,12 +154,12 @@ func TestPausedHostIsNotBlamedOnThePoll(t *testing.T) {
 	const host = "api.example.com:443"
 	for takes, want := range map[time.Duration]string{1500 * time.Millisecond: control.StateReady, 2500 * time.Millisecond: control.StateBehind} {
 		synctest.Test(t, func(t *testing.T) {
-			budgets := pacing.NewBudgets(func() int { return 1 }, metrics.Meter{})
+			env := kindenv.New(kindenv.Offline())
 			spec := decodeSpec(t, "https://"+host+"/", `, "interval": "2s"`)
-			l := NewSet(Options{Clients: httpclient.NewClients(nil), Budgets: budgets}).Loop(t.Context(), spec, claim("a"), Last{}, newStream())
+			l := newLoop(t.Context(), env, spec, claim("a"))
 			for i := range behindThreshold {
 				for other := range 3 {
-					budgets.Cooldowns.Begin(host, fmt.Sprint(i, "-", other), time.Hour)
+					env.Budgets.Cooldowns.Begin(host, fmt.Sprint(i, "-", other), time.Hour)
 				}
 				err := l.Poll(func(began time.Time) (Outcome, error) {
 					release, f := l.connector.Admit(t.Context(), pipeline.Attempt{Server: host})
@@ -191,11 +189,11 @@ func TestPausedHostIsNotBlamedOnThePoll(t *testing.T) {
 // Waiting for host_limit.rate is also reported.
 func TestWaitsForTheRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		set := NewSet(Options{Clients: httpclient.NewClients(nil), Budgets: pacing.NewBudgets(func() int { return 1 }, metrics.Meter{})})
+		env := kindenv.New(kindenv.Offline())
 		c := claim("a")
 		var last cluster.Condition
 		c.Report = func(c cluster.Condition) { last = c }
-		l := set.Loop(t.Context(), decodeSpec(t, "https://api.example.com:443/", `, "interval": "2s", "host_limit": {"rate": "1/m"}`), c, Last{}, newStream())
+		l := newLoop(t.Context(), env, decodeSpec(t, "https://api.example.com:443/", `, "interval": "2s", "host_limit": {"rate": "1/m"}`), c)
 		x := &exchange{Loop: l}
 		err := x.acquireHost(t.Context())
 		if err != nil {

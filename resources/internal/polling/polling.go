@@ -23,47 +23,18 @@ package polling
 import (
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/specs"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/pacing"
-	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // maxRedirects is the maximum number of redirects that a GET follows.
 const maxRedirects = 5
-
-// Options holds the dependencies that a node's polling resources share. Clients is required.
-type Options struct {
-	Clients *httpclient.Clients
-	Budgets *pacing.Budgets // if nil, the node assumes that it is alone
-	Agent   string          // the default User-Agent, such as drm/1.2.0
-	Meter   metrics.Meter
-	Log     *slog.Logger // nil disables logging
-}
-
-// Set holds the state that a node's polling resources share, and creates their Loops. It is safe for concurrent use.
-type Set struct {
-	o    Options
-	kind pipeline.Kind // for the Loops' Connectors
-}
-
-// NewSet returns a Set.
-func NewSet(o Options) *Set {
-	if o.Log == nil {
-		o.Log = slog.New(slog.DiscardHandler)
-	}
-	if o.Budgets == nil {
-		o.Budgets = pacing.NewBudgets(func() int { return 1 }, o.Meter)
-	}
-	return &Set{o: o, kind: pipeline.Kind{Budgets: o.Budgets, Meter: o.Meter}}
-}
 
 // Spec holds the request and schedule fields that all polling kinds share. Start from Defaults.
 type Spec struct {

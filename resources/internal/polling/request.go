@@ -80,7 +80,7 @@ func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
 		return nil, cause
 	}
 	if err != nil {
-		l.set.o.Meter.Rates.Count(l.claim.Key, rates.Errors, 1)
+		l.env.Meter.Rates.Count(l.claim.Key, rates.Errors, 1)
 		return nil, err
 	}
 	return x.answer, nil

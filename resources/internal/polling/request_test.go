@@ -232,7 +232,7 @@ func TestRefusedWithoutCredentials(t *testing.T) {
 	})
 	p, _ := open(t, s.URL, `, "auth": {"type": "bearer", "token": "good"}`)
 	p.spec.Network.Ports = append(p.spec.Network.Ports, elsewhere.Listener.Addr().(*net.TCPAddr).Port)
-	_, err := p.set.Loop(t.Context(), p.spec, claim("a"), Last{}, newStream()).Ask(t.Context(), Question{URL: s.URL})
+	_, err := newLoop(t.Context(), p.env, p.spec, claim("a")).Ask(t.Context(), Question{URL: s.URL})
 	if err == nil || !strings.Contains(err.Error(), elsewhere.URL+"/l: the server responded 401 Unauthorized; the request went to this other origin") || elsewhere.lastHeader().Get("Authorization") != "" {
 		t.Errorf("%v", err)
 	}
@@ -259,7 +259,7 @@ func TestHangingLoginHoldsNoHostSlot(t *testing.T) {
 		<-hanging
 		ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 		defer cancel()
-		if _, err := l.set.Loop(ctx, decodeSpec(t, s.URL, one), claim("b"), Last{}, newStream()).Ask(ctx, Question{URL: s.URL}); err != nil {
+		if _, err := newLoop(ctx, l.env, decodeSpec(t, s.URL, one), claim("b")).Ask(ctx, Question{URL: s.URL}); err != nil {
 			t.Errorf("want a response beside login %d, got %v", answered+1, err)
 		}
 	}

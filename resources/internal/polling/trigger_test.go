@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // askStore is a state.Store whose watch shows what the test sends.
@@ -76,7 +76,7 @@ func TestTriggers(t *testing.T) {
 				time.AfterFunc(time.Duration(at*float64(time.Second)), func() { store.changes <- cluster.Record{Path: path, Rev: memory.Put(path, "{}")} })
 			}
 			spec := decodeSpec(t, "https://api.example.com:443/", `, "interval": "24h", "min_interval": "3s", "splay": false`)
-			l := NewSet(Options{Clients: httpclient.NewClients(nil)}).Loop(ctx, spec, c, Last{}, newStream())
+			l := newLoop(ctx, kindenv.New(kindenv.Offline()), spec, c)
 			l.UseTriggers(book.Page(c))
 			start, got := time.Now(), []time.Duration{}
 			err := l.Run(func(at time.Time) (Outcome, error) {

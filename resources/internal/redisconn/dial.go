@@ -39,13 +39,8 @@ type Dialer struct {
 	clusters    registry[*clusterWatcher]
 }
 
-// NewDialer returns a Dialer that checks addresses with egressGuard. A nil egressGuard is the strictest.
-func NewDialer(egressGuard *egress.Guard) *Dialer {
-	if egressGuard == nil {
-		egressGuard = &egress.Guard{}
-	}
-	return &Dialer{egressGuard: egressGuard}
-}
+// NewDialer returns a Dialer that checks addresses with egressGuard.
+func NewDialer(egressGuard *egress.Guard) *Dialer { return &Dialer{egressGuard: egressGuard} }
 
 // Dial connects to t, which must have passed Check. ioTimeout is the connection's timeout for writing a command and for
 // reading a reply; 0 means none. If the server in the URL is an unreachable member of a cluster, Dial connects to

@@ -40,9 +40,9 @@ func mustTarget(t *testing.T, text string) *redisconn.Target {
 func TestGuard(t *testing.T) {
 	t.Parallel()
 	for text, d := range map[string]*redisconn.Dialer{
-		`{"url": "redis://127.0.0.1:1"}`:                                                         redisconn.NewDialer(nil),
+		`{"url": "redis://127.0.0.1:1"}`:                                                         redisconn.NewDialer(&egress.Guard{}),
 		`{"url": "redis://127.0.0.1:2", "network": {"deny_cidrs": ["127.0.0.0/8"]}}`:             localDialer,
-		`{"url": "redis:///", "sentinel": {"master": "m", "addrs": ["127.0.0.1:1"]}}`:            redisconn.NewDialer(nil),
+		`{"url": "redis:///", "sentinel": {"master": "m", "addrs": ["127.0.0.1:1"]}}`:            redisconn.NewDialer(&egress.Guard{}),
 		`{"url": "redis://localhost:2", "network": {"allow_cidrs": ["10.0.0.0/8"]}}`:             localDialer,
 		`{"url": "redis://[::ffff:127.0.0.1]:2", "network": {"allow_cidrs": ["198.18.0.0/15"]}}`: localDialer,
 	} {

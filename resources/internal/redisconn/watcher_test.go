@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/drm-cluster/drm/resources/internal/egress"
 )
 
 // ConfirmMaster waits for a slow sentinel, which may lead a failover, but not for one that has failed.
@@ -13,7 +15,7 @@ func TestConfirmationAwaitsASlowSentinel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		target := &Target{URL: "redis://"}
 		target.Sentinel.Addrs = []string{"a", "b", "c"}
-		w := NewDialer(nil).sentinelWatcherOf(target)
+		w := NewDialer(&egress.Guard{}).sentinelWatcherOf(target)
 		w.run = func(context.Context) {} // the test supplies the answers
 		lagging, leader, failed := w.views[0], w.views[1], w.views[2]
 		old := sentinelAnswer{master: "old", hasEpoch: true}

@@ -2,22 +2,16 @@
 //
 // A kind runs its ordinary code, and only the ends are replaced: package httpclient passes its requests to Run.Respond,
 // package sink records what it has encoded, and etcd is a store that keeps nothing. In between, the Run is the observer
-// of a pipeline.Feed. All of them find the Run in their context. The spec's expressions are observed (expressions.go),
-// and its secrets are replaced (secrets.go). Each kind has a file sample.go that registers how it is driven.
+// of a pipeline.Feed. All of them get the Run from the kinds' Env. The spec's expressions are observed
+// (expressions.go), and its secrets are replaced (secrets.go). Each kind's file sample.go drives it.
 package sample
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"maps"
 	"slices"
-	"strings"
-	"sync"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/resources/internal/expr"
 )
 
@@ -25,9 +19,7 @@ import (
 type Input struct {
 	Key     cluster.Key
 	Spec    []byte
-	Samples [][]byte                                      // the contents of the files, in order
-	Kinds   []string                                      // that a source may list
-	Check   func(kind string, spec json.RawMessage) error // validates a spec that a source lists
+	Samples [][]byte // the contents of the files, in order
 }
 
 // Step is one entry of the report. docs/reference/commands.md lists the types.
@@ -54,12 +46,11 @@ const (
 // ErrEnd is the error of a request for which the samples have no response. It is not a failure.
 var ErrEnd = errors.New("the sample has ended")
 
-// Run is the state of one call of Try. Add, Warn and Fail do nothing on a nil *Run. A Run is not safe for
+// Run is the state of one trial of a spec. Add, Warn and Fail do nothing on a nil *Run. A Run is not safe for
 // concurrent use: the sink works only while the kind waits for it.
 type Run struct {
 	Input // Samples holds those that are not used yet
 	Claim cluster.Claim
-	Book  *state.Book
 
 	RequestType string   // the Step.Type of the next request
 	NextType    string   // replaces RequestType after a response, unless it is empty
@@ -75,44 +66,17 @@ type Run struct {
 	suspects map[string]*expr.Evaluation // by field, the last evaluation whose result a kind may refuse
 }
 
-var drivers = map[string]func(context.Context, *Run) error{}
-
-// Register sets the function that drives a kind through the samples. Call it during initialization.
-func Register(kind string, drive func(context.Context, *Run) error) { drivers[kind] = drive }
-
-type contextKey struct{}
-
-// From returns the Run that ctx belongs to, or nil on a node. ctx may be nil.
-func From(ctx context.Context) (r *Run) {
-	if ctx != nil {
-		r, _ = ctx.Value(contextKey{}).(*Run)
-	}
-	return r
-}
-
-// Try runs the samples through a spec, and returns what happened. The error means that the kind takes no samples.
-func Try(ctx context.Context, in Input) ([]*Step, error) {
-	drive := drivers[in.Key.Kind]
-	if drive == nil {
-		return nil, fmt.Errorf("the kind %s can't be tried on a sample; these can: %s", in.Key.Kind, strings.Join(slices.Sorted(maps.Keys(drivers)), ", "))
-	}
+// New returns the Run for in. Its Claim is held until ctx ends.
+func New(ctx context.Context, in Input) *Run {
 	r := &Run{
-		Input: in, Book: state.New(state.EmptyStore{}, state.Options{}), RequestType: "request", Unknown: []string{"secret"},
+		Input: in, RequestType: "request", Unknown: []string{"secret"},
 		seen: map[string]bool{}, hadValue: map[string]bool{}, suspects: map[string]*expr.Evaluation{},
 	}
 	r.Samples = slices.Clone(in.Samples)
-	//nolint:forbidigo // it passes through cluster.Claim and httpclient.Poster
-	ctx, cancel := context.WithCancel(context.WithValue(ctx, contextKey{}, r))
 	r.Claim = cluster.Claim{
 		Key: in.Key, Spec: r.replaceSecrets(), Epoch: 1, Node: "sample", Held: ctx, Change: cluster.ChangeNew, Report: func(cluster.Condition) {},
 	}
-	var book sync.WaitGroup
-	book.Go(func() { _ = r.Book.Run(ctx) }) // it always returns nil
-	r.Fail(drive(ctx, r))
-	cancel()
-	book.Wait()
-	r.warnOfNilFields()
-	return r.listSteps(), nil
+	return r
 }
 
 // Add appends a step to the report.
@@ -176,8 +140,9 @@ func (r *Run) findFailure(err error) *Step {
 	return nil
 }
 
-// listSteps returns the report, without secrets and with each warning only once.
-func (r *Run) listSteps() (steps []*Step) {
+// Report ends the Run, and returns its steps, without secrets and with each warning only once.
+func (r *Run) Report() (steps []*Step) {
+	r.warnOfNilFields()
 	for _, s := range r.steps {
 		if s.Type == Warning && (s.optional || !r.IsFirst("warning "+s.Field+s.Text)) {
 			continue

@@ -34,13 +34,13 @@ func BenchmarkHTTP(b *testing.B) {
 			}
 		}
 	}()
-	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
+	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true}, nil)
 	defer clients.Close()
 	var spec Spec
 	if err := spec.UnmarshalJSON([]byte(`{"type": "http", "url": "http://` + l.Addr().String() + `", "batch": {"max": 100}}`)); err != nil {
 		b.Fatal(err)
 	}
-	s := NewSet(Options{Clients: clients}).Open(spec, ignore)
+	s := NewSet(Options{Clients: clients}).open(spec, ignore)
 	messages := sampleMessages(100)
 	for i := range messages {
 		messages[i].Data = append(append([]byte(`{"pad":"`), bytes.Repeat([]byte("x"), 246)...), `"}`...)

@@ -40,7 +40,7 @@ func openWithBudget(t *testing.T, budget *footprint.Budget, onFull string, to fu
 	v, set := &gatedStdout{dropped: map[string]int{}}, NewSet(Options{})
 	set.budget = budget
 	spec := &BufferSpec{MaxMessages: 1000, MaxBytes: 4 << 20, OnFull: onFull}
-	v.buffer.Open(set, readSpec(t, `{"type": "stdout", "batch": {"max": 1}}`), spec, cluster.Claim{Held: t.Context()}, v)
+	v.buffer.Open(set, readSpec(t, `{"type": "stdout", "batch": {"max": 1}}`), spec, cluster.Claim{Held: t.Context()}, newIdleCache(), v)
 	v.buffer.Sink.target = to
 	v.buffer.Show(cluster.Condition{State: control.StateConnected})
 	t.Cleanup(func() { v.buffer.Close(nil) })

@@ -11,7 +11,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/fence"
-	"github.com/drm-cluster/drm/resources/internal/sample"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // BufferSpec is the "buffer" field of a resource's spec. A limit of 0 is not set, which leaves the node's budget.
@@ -129,13 +129,10 @@ var errClosed = errors.New("the run has ended")
 // optional moves (move.go).
 //
 // spec is nil for a resource whose source can wait. Its Push never blocks, and it calls Flush after each batch.
-func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, owner Owner[T]) {
+func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, cache *tokens.Cache, owner Owner[T]) {
 	b.spec, b.owner, b.held = spec, owner, c.Held
 	b.inheritError(c.Past)
-	if run := sample.From(c.Held); run != nil {
-		to = Spec{&sampleSpec{targetSpec: to.resolved(), run: run}}
-	}
-	b.Sink = set.Open(to, b.recordAttempt)
+	b.Sink = set.Open(to, cache, b.recordAttempt)
 	if guard := stall.FindGuard(b.held); guard != nil {
 		guard.SetJudge(b.judgeMove)
 	}

@@ -42,7 +42,7 @@ type gatedStdout struct {
 func newGatedStdout(t *testing.T, to string, spec BufferSpec) *gatedStdout {
 	t.Helper()
 	v := &gatedStdout{begun: make(chan struct{}), open: make(chan struct{}), dropped: map[string]int{}}
-	v.buffer.Open(NewSet(Options{Stdout: v}), readSpec(t, to), &spec, cluster.Claim{Held: t.Context()}, v)
+	v.buffer.Open(NewSet(Options{Stdout: v, Publish: failToPublish}), readSpec(t, to), &spec, cluster.Claim{Held: t.Context()}, newIdleCache(), v)
 	v.buffer.Show(cluster.Condition{State: control.StateConnected})
 	return v
 }
@@ -243,7 +243,7 @@ func TestStopWaitsForTheTurnOfItsDelivery(t *testing.T) {
 	congested.Wait()
 	v := &gatedStdout{dropped: map[string]int{}}
 	set := NewSet(Options{Stdout: io.Discard})
-	v.buffer.Open(set, readSpec(t, `{"type": "stdout"}`), &BufferSpec{MaxMessages: 10, MaxBytes: 100}, cluster.Claim{Held: node}, v)
+	v.buffer.Open(set, readSpec(t, `{"type": "stdout"}`), &BufferSpec{MaxMessages: 10, MaxBytes: 100}, cluster.Claim{Held: node}, newIdleCache(), v)
 	if err := v.buffer.Push(t.Context(), "x"); err != nil {
 		t.Error(err)
 	}
@@ -258,7 +258,7 @@ func TestStopWaitsForTheTurnOfItsDelivery(t *testing.T) {
 func TestWaitingGapIsDeliveredAtTheEnd(t *testing.T) {
 	v := &gatedStdout{begun: make(chan struct{}), open: make(chan struct{})}
 	close(v.open)
-	v.buffer.Open(NewSet(Options{Stdout: v}), readSpec(t, `{"type": "stdout"}`), nil, cluster.Claim{Held: t.Context()}, v)
+	v.buffer.Open(NewSet(Options{Stdout: v}), readSpec(t, `{"type": "stdout"}`), nil, cluster.Claim{Held: t.Context()}, newIdleCache(), v)
 	v.buffer.Note(Gap{To: time.Now(), Reason: "away"})
 	v.buffer.Close(nil)
 	if want := []string{"1 gap away"}; !slices.Equal(v.lines, want) {
@@ -319,7 +319,7 @@ func TestUnflushedMessagesAreReportedAsAGap(t *testing.T) {
 func TestNothingIsSentOnceTheClaimIsLost(t *testing.T) {
 	v := &gatedStdout{begun: make(chan struct{}), open: make(chan struct{}), dropped: map[string]int{}}
 	close(v.open)
-	v.buffer.Open(NewSet(Options{Stdout: v}), readSpec(t, `{"type": "stdout"}`), &BufferSpec{MaxMessages: 9}, cluster.Claim{Held: expiredContext{t.Context()}}, v)
+	v.buffer.Open(NewSet(Options{Stdout: v}), readSpec(t, `{"type": "stdout"}`), &BufferSpec{MaxMessages: 9}, cluster.Claim{Held: expiredContext{t.Context()}}, newIdleCache(), v)
 	if err := v.buffer.Push(t.Context(), ""); err != nil {
 		t.Error(err)
 	}

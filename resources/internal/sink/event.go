@@ -54,16 +54,14 @@ func checkTopic(field, name string) error {
 	return specs.Wrong(field, problem)
 }
 
-func (e *eventSpec) open(set *Set) target {
-	return &eventTarget{set, e, e.compileName(), e.compileType()}
+func (e *eventSpec) open(to Sink) target {
+	return &eventTarget{to.set, e, e.compileName(), e.compileType()}
 }
 
 func (e *eventSpec) compileName() nameTemplate {
 	name, _ := parseName(e.Topic, topicSyntax) // check has reported the error
 	return name
 }
-
-var errNoEvents = errors.New("publish events: this program has no event log")
 
 // eventTarget publishes messages as events, for delivery by webhooks.
 type eventTarget struct {
@@ -88,9 +86,9 @@ func (t *eventTarget) send(ctx context.Context, batch []Message) error {
 	if err != nil {
 		return err
 	}
-	if t.set.checkTopicFull != nil {
+	if t.set.Full != nil {
 		for _, topic := range slices.Compact(slices.Sorted(slices.Values(topics))) {
-			if err := t.set.checkTopicFull(ctx, topic); err != nil {
+			if err := t.set.Full(ctx, topic); err != nil {
 				return err
 			}
 		}
@@ -103,7 +101,7 @@ func (t *eventTarget) send(ctx context.Context, batch []Message) error {
 		all[i] = newEvent(topics[i], m)
 		all[i].Type = chooseType(types[i], m)
 	}
-	return t.set.publishEvents(eventlog.WithAdmission(ctx, t.set.checkTopicFull != nil), all, batch)
+	return t.set.publishEvents(eventlog.WithAdmission(ctx, t.set.Full != nil), all, batch)
 }
 
 var topicSyntax = &nameSyntax{escape: expr.EscapeTopic, shortenAll: true}
@@ -111,11 +109,8 @@ var topicSyntax = &nameSyntax{escape: expr.EscapeTopic, shortenAll: true}
 // publishEvents publishes all, where all[i] was made from batch[i]. It returns a *refusalError for events that can
 // never be published: invalid ones, oversized ones, and those whose ID belongs to a different event.
 func (s *Set) publishEvents(ctx context.Context, all []events.Event, batch []Message) error {
-	if s.publish == nil {
-		return errNoEvents
-	}
 	var refused *refusalError
-	for i, r := range s.publish(ctx, all) {
+	for i, r := range s.Publish(ctx, all) {
 		switch {
 		case r.Err == nil, errors.Is(r.Err, events.ErrConflict) && sameMessage(r.Found, all[i], batch[i]):
 		case errors.Is(r.Err, events.ErrInvalid), errors.Is(r.Err, events.ErrTooLarge), errors.Is(r.Err, events.ErrConflict):
@@ -165,7 +160,7 @@ func newEvent(topic string, m Message) events.Event {
 // deadLetter publishes abandoned messages to the dead-letter topic, with reason in the drmerror extension. It retries
 // until etcd has stored them or ctx ends, and returns the messages that can never be published.
 func (s Sink) deadLetter(ctx context.Context, lost []Message, reason error) ([]Message, error) {
-	all, shown := make([]events.Event, len(lost)), s.secrets.Hide(reason.Error())
+	all, shown := make([]events.Event, len(lost)), s.tokens.Secrets.Hide(reason.Error())
 	for i, m := range lost {
 		all[i] = newEvent(s.spec.DeadLetter.Topic, m)
 		all[i].Extensions["drmerror"] = shown

@@ -61,7 +61,7 @@ func (l *eventLog) all(topic string, n int) []events.Event {
 func TestEvents(t *testing.T) {
 	log := openEventLog(t)
 	set := NewSet(Options{Publish: eventlog.NewPublisher(log.store).Publish})
-	s := set.Open(readSpec(t, `{"type": "event", "topic": "all.{kind}"}`), func(err error) {
+	s := set.open(readSpec(t, `{"type": "event", "topic": "all.{kind}"}`), func(err error) {
 		if err != nil {
 			t.Error(err)
 		}
@@ -92,7 +92,7 @@ func TestEvents(t *testing.T) {
 func TestEventSentAgainByTheNextHolder(t *testing.T) {
 	log := openEventLog(t)
 	set := NewSet(Options{Publish: eventlog.NewPublisher(log.store).Publish})
-	s := set.Open(readSpec(t, `{"type": "event", "topic": "all", "on_error": "dead_letter", "dead_letter": {"topic": "lost"}}`), ignore)
+	s := set.open(readSpec(t, `{"type": "event", "topic": "all", "on_error": "dead_letter", "dead_letter": {"topic": "lost"}}`), ignore)
 	defer s.Close()
 	first := Message{
 		ID: "1700000000000-0", Source: "drm/redis/orders", Type: "drm.redis.entry", Time: time.Unix(1, 0), Data: []byte(" {\"n\": 1}\n"), Epoch: 7, Seq: 9, Node: "n1",
@@ -114,7 +114,7 @@ func TestEventSentAgainByTheNextHolder(t *testing.T) {
 // An event that is too large for etcd is abandoned. The rest of its batch is published.
 func TestTooLargeForAnEvent(t *testing.T) {
 	log := openEventLog(t)
-	s := NewSet(Options{Publish: eventlog.NewPublisher(log.store).Publish}).Open(readSpec(t, `{"type": "event", "topic": "big"}`), ignore)
+	s := NewSet(Options{Publish: eventlog.NewPublisher(log.store).Publish}).open(readSpec(t, `{"type": "event", "topic": "big"}`), ignore)
 	defer s.Close()
 	messages := sampleMessages(3)
 	messages[1].Data = []byte(strings.Repeat("x", eventlog.MaxBytes))
@@ -131,7 +131,7 @@ func TestTooLargeForAnEvent(t *testing.T) {
 func TestTooDeepForAnEvent(t *testing.T) {
 	log := openEventLog(t)
 	spec := readSpec(t, `{"type": "event", "topic": "all", "on_error": "dead_letter", "dead_letter": {"topic": "lost"}}`)
-	s := NewSet(Options{Publish: eventlog.NewPublisher(log.store).Publish}).Open(spec, ignore)
+	s := NewSet(Options{Publish: eventlog.NewPublisher(log.store).Publish}).open(spec, ignore)
 	defer s.Close()
 	messages := sampleMessages(1)
 	messages[0].Data, messages[0].ContentType = []byte(strings.Repeat("[", 300)+strings.Repeat("]", 300)), ""
@@ -146,7 +146,7 @@ func TestTooDeepForAnEvent(t *testing.T) {
 // Every valid resource name expands to a valid topic.
 func TestTopicOfAnyResource(t *testing.T) {
 	log := openEventLog(t)
-	s := NewSet(Options{Publish: eventlog.NewPublisher(log.store).Publish}).Open(readSpec(t, `{"type": "event", "topic": "feed.{id}"}`), ignore)
+	s := NewSet(Options{Publish: eventlog.NewPublisher(log.store).Publish}).open(readSpec(t, `{"type": "event", "topic": "feed.{id}"}`), ignore)
 	defer s.Close()
 	messages := sampleMessages(1)
 	messages[0].Source = "drm/websocket/~BTC:USD@x+y=z"
@@ -165,7 +165,7 @@ func TestEventsAreAdmittedByBackpressure(t *testing.T) {
 		s := NewSet(Options{Full: full, Publish: func(ctx context.Context, all []events.Event) []events.Receipt {
 			got = eventlog.IsAdmitted(ctx)
 			return make([]events.Receipt, len(all))
-		}}).Open(readSpec(t, `{"type": "event", "topic": "all"}`), ignore)
+		}}).open(readSpec(t, `{"type": "event", "topic": "all"}`), ignore)
 		if err := deliver(t.Context(), s, sampleMessages(1)); err != nil || got != want {
 			t.Errorf("want admitted %t, got %t, %v", want, got, err)
 		}

@@ -17,7 +17,7 @@ import (
 func openTypedSink(t *testing.T, log *eventLog, eventType string) Sink {
 	t.Helper()
 	set := NewSet(Options{Publish: eventlog.NewPublisher(log.store).Publish})
-	s := set.Open(readSpec(t, fmt.Sprintf(`{"type": "event", "topic": "all", "event_type": %q}`, eventType)), ignore)
+	s := set.open(readSpec(t, fmt.Sprintf(`{"type": "event", "topic": "all", "event_type": %q}`, eventType)), ignore)
 	t.Cleanup(s.Close)
 	return s
 }

@@ -61,7 +61,7 @@ func (f *fileSpec) expandPath(m Message) string {
 	return path
 }
 
-func (f *fileSpec) open(set *Set) target { return &fileTarget{set: set, spec: f} }
+func (f *fileSpec) open(to Sink) target { return &fileTarget{set: to.set, spec: f} }
 
 var errNoDir = errors.New("write to file: file sinks are disabled on this node; start it with --sink-dir DIR")
 
@@ -79,7 +79,7 @@ type fileTarget struct {
 
 // send implements target. It opens the shared file on first use and appends the batch with one write.
 func (t *fileTarget) send(ctx context.Context, batch []Message) error {
-	if t.set.dir == "" {
+	if t.set.Dir == "" {
 		return errNoDir
 	}
 	lines, err := t.spec.appendLines(nil, batch)
@@ -88,7 +88,7 @@ func (t *fileTarget) send(ctx context.Context, batch []Message) error {
 	}
 	if t.path == "" { // all messages of a sink belong to one resource, so the path never changes
 		t.path = t.spec.expandPath(batch[0])
-		t.file.Store(t.set.files.Open(t.path, func() *sharedFile { return newSharedFile(t.set.dir, t.path, t.spec) }))
+		t.file.Store(t.set.files.Open(t.path, func() *sharedFile { return newSharedFile(t.set.Dir, t.path, t.spec) }))
 	}
 	if err := t.writeLines(ctx, lines); err != nil {
 		return fmt.Errorf("write to file %s: %w", t.path, explainFileError(err))

@@ -20,7 +20,7 @@ import (
 // openFile opens a file sink whose failed attempts fail the test.
 func openFile(t *testing.T, set *Set, fields string) Sink {
 	t.Helper()
-	s := set.Open(readSpec(t, `{"type": "file", `+fields+`}`), func(err error) {
+	s := set.open(readSpec(t, `{"type": "file", `+fields+`}`), func(err error) {
 		if err != nil {
 			t.Error(err)
 		}
@@ -179,7 +179,7 @@ func TestFileOnAFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "a")
 	var reported []error
-	s := NewSet(Options{Dir: dir}).Open(readSpec(t, `{"type": "file", "path": "a", "retry": {"initial": "10ms"}}`), func(err error) {
+	s := NewSet(Options{Dir: dir}).open(readSpec(t, `{"type": "file", "path": "a", "retry": {"initial": "10ms"}}`), func(err error) {
 		reported = append(reported, err)
 		limit(usual)
 	})
@@ -261,7 +261,7 @@ func TestFileIsRotatedByTime(t *testing.T) {
 func TestFileErrorSaysWhereToWrite(t *testing.T) {
 	spec := defaultFile()
 	spec.Path = "a.jsonl"
-	target := spec.open(&Set{dir: filepath.Join(t.TempDir(), "missing")})
+	target := spec.open(Sink{set: &Set{Dir: filepath.Join(t.TempDir(), "missing")}})
 	defer target.close()
 	for err, want := range map[error]bool{
 		target.send(t.Context(), []Message{{ID: "1"}}):       true,

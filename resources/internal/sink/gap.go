@@ -52,7 +52,7 @@ func (g *gap) toReport() Gap {
 
 // fillGapMessage turns m into the message that notifies a receiver of the gap g.
 func (s Sink) fillGapMessage(m *Message, g Gap, seq uint64) {
-	g.Reason = s.secrets.Hide(g.Reason)
+	g.Reason = s.tokens.Secrets.Hide(g.Reason)
 	m.ID = fmt.Sprintf("gap-%d-%d", m.Epoch, seq)
 	kind, _ := splitSource(*m)
 	m.Type = "drm." + kind + ".gap"

@@ -8,7 +8,7 @@ import (
 // In the format raw a gap names its type, and a request with one has a header that no data has.
 func TestRawGapIsMarked(t *testing.T) {
 	messages := sampleMessages(2)
-	Sink{}.fillGapMessage(&messages[1], Gap{To: time.Unix(1, 0).UTC(), Reason: "away"}, 2)
+	Sink{tokens: newIdleCache()}.fillGapMessage(&messages[1], Gap{To: time.Unix(1, 0).UTC(), Reason: "away"}, 2)
 	const want = `{"type":"drm.websocket.gap","source":"drm/websocket/feed","to":"1970-01-01T00:00:01Z","reason":"away"}`
 	rec := receive(t, ok)
 	if err := deliver(t.Context(), openHTTP(t, rec.URL, `, "format": "raw"`, ignore), messages); err != nil {

@@ -76,19 +76,9 @@ func (h *httpSpec) check() error {
 	)
 }
 
-func (h *httpSpec) open(set *Set) target {
+func (h *httpSpec) open(to Sink) target {
 	fixed, templates, _ := h.splitTarget() // check reports the error
-	return &httpTarget{poster: set.clients.Open(&fixed, h.Network, 0), spec: h, fixed: &fixed, templates: templates}
-}
-
-// UseTokens makes the sink share the tokens of its resource's run, and keep the run's secrets out of gaps and dead
-// letters. Call it before the first message.
-func (s *Sink) UseTokens(cache *tokens.Cache) {
-	s.secrets, s.retries.tokens = cache.Secrets, cache
-	if p, ok := s.target.(*httpTarget); ok {
-		p.poster.UseTokens(cache)
-		p.hidden = cache.Secrets
-	}
+	return &httpTarget{poster: to.set.Clients.Open(&fixed, h.Network, 0, to.tokens), spec: h, fixed: &fixed, templates: templates, hidden: to.tokens.Secrets}
 }
 
 // httpTarget sends messages over HTTP, one message or one batch per request.
@@ -97,7 +87,7 @@ type httpTarget struct {
 	spec      *httpSpec
 	fixed     *httpclient.Target // see splitTarget
 	templates placeholder.Target[placeholder.Common]
-	hidden    *secrets.Set // of the run; may be nil
+	hidden    *secrets.Set // of the run
 
 	// retryAt is the time before which the receiver wants no requests, according to Retry-After. It also applies to
 	// later messages.

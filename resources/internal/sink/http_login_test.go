@@ -6,9 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/testing/logintest"
-	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // The first token gets a 401, the second an error with the status 200, and the third the same within the limit on
@@ -23,13 +21,12 @@ func TestHTTPRenewsItsSession(t *testing.T) {
 	})
 	s := openHTTP(t, r.URL+"/?t=${token}&at=${request.time.UnixNano()}", `, "success": "data.ok",
 		"secrets": {"k": "sesame"}, "headers": {"Proof": "${upper(secret.k)} ${time.UnixNano()}"}`+logintest.Start(t), ignore)
-	s.UseTokens(tokens.NewCache(t.Context(), nil, cluster.Claim{}))
 	for range 3 {
 		if err := s.target.send(t.Context(), sampleMessages(1)); err == nil || !strings.Contains(err.Error(), "success is false") {
 			t.Fatalf("got %v; want that success is false", err)
 		}
 	}
-	s.retries.retryNow()
+	s.retryNow()
 	if err := s.target.send(t.Context(), sampleMessages(1)); err != nil {
 		t.Errorf("after the operator's retry: %v; want a delivery with the fourth token", err)
 	}

@@ -16,8 +16,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // receiver is an HTTP server that records requests. A callback responds to each, given its number starting at 1.
@@ -52,10 +56,12 @@ func (r *receiver) count() int {
 
 func openHTTP(t *testing.T, url, fields string, trouble func(error)) Sink {
 	t.Helper()
-	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true})
+	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true}, nil)
 	t.Cleanup(clients.Close)
 	set := NewSet(Options{Stdout: io.Discard, Clients: clients})
-	return set.Open(readSpec(t, `{"type": "http", "url": "`+url+`", "retry": {"initial": "10ms", "max": "50ms"}`+fields+`}`), trouble)
+	cache := tokens.NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()})
+	t.Cleanup(cache.Close)
+	return set.Open(readSpec(t, `{"type": "http", "url": "`+url+`", "retry": {"initial": "10ms", "max": "50ms"}`+fields+`}`), cache, trouble)
 }
 
 func ok(int, http.ResponseWriter, *http.Request) {}
@@ -269,9 +275,9 @@ func TestHTTPEndlessAnswer(t *testing.T) {
 func TestHTTPGuard(t *testing.T) {
 	rec := receive(t, ok)
 	ctx, cancel := context.WithCancel(t.Context())
-	set := NewSet(Options{Stdout: io.Discard})
+	set := NewSet(Options{Clients: httpclient.NewClients(&egress.Guard{}, nil)})
 	var reported error
-	s := set.Open(readSpec(t, `{"type": "http", "url": "`+rec.URL+`"}`), func(err error) {
+	s := set.open(readSpec(t, `{"type": "http", "url": "`+rec.URL+`"}`), func(err error) {
 		reported = err
 		cancel()
 	})

@@ -31,7 +31,7 @@ func openSlowFeed(t *testing.T, set *Set, to string) *slowFeed {
 	f := &slowFeed{held: &clocked.Context{Context: t.Context()}, settled: make(chan uint64, 100)}
 	f.dropped = map[string]int{}
 	limits := &BufferSpec{MaxMessages: minGroupedMessages, MaxBytes: minGroupedBytes, OnFull: FullDropNewest}
-	f.buffer.Open(set, readSpec(t, to), limits, cluster.Claim{Held: f.held}, f)
+	f.buffer.Open(set, readSpec(t, to), limits, cluster.Claim{Held: f.held}, newIdleCache(), f)
 	f.buffer.Show(cluster.Condition{State: control.StateConnected})
 	return f
 }
@@ -122,7 +122,7 @@ func TestSlowFeedsShareAWriteInOrder(t *testing.T) {
 func flushShared(held context.Context, t *testing.T, set *Set, messages ...string) (*slowFeed, chan error) {
 	f, flushed := &slowFeed{held: &clocked.Context{Context: held}, settled: make(chan uint64, 100)}, make(chan error, 1)
 	f.dropped = map[string]int{}
-	f.buffer.Open(set, readSpec(t, rawStdout), nil, cluster.Claim{Held: f.held}, f)
+	f.buffer.Open(set, readSpec(t, rawStdout), nil, cluster.Claim{Held: f.held}, newIdleCache(), f)
 	f.push(messages...)
 	f.buffer.ShareWrite()
 	go func() { flushed <- f.buffer.Flush() }()

@@ -200,7 +200,7 @@ func TestNamelessMessage(t *testing.T) {
 				},
 			})
 			b := &owner.buffer
-			b.Open(set, readSpec(t, `{"type": "event", "topic": `+fields+`}`), nil, cluster.Claim{Held: t.Context()}, owner)
+			b.Open(set, readSpec(t, `{"type": "event", "topic": `+fields+`}`), nil, cluster.Claim{Held: t.Context()}, newIdleCache(), owner)
 			defer b.Close(nil)
 			ctx := t.Context()
 			if err := errors.Join(b.Push(ctx, `{"s":"a"}`), b.Push(ctx, `{}`), b.Push(ctx, `{"s":"b"}`), b.Push(ctx, `pong`), b.Flush()); err != nil {
@@ -234,9 +234,9 @@ func TestEveryTopicHasBackpressure(t *testing.T) {
 	set := NewSet(Options{Full: func(_ context.Context, topic string) error {
 		asked = append(asked, topic)
 		return nil
-	}})
-	s := set.Open(readSpec(t, `{"type": "event", "topic": "${data}"}`), ignore)
-	if err := s.attempt(t.Context(), makeMessages("a", "b", "a")); !errors.Is(err, errNoEvents) || !slices.Equal(asked, []string{"a", "b"}) {
+	}, Publish: func(_ context.Context, all []events.Event) []events.Receipt { return make([]events.Receipt, len(all)) }})
+	s := set.open(readSpec(t, `{"type": "event", "topic": "${data}"}`), ignore)
+	if err := s.attempt(t.Context(), makeMessages("a", "b", "a")); err != nil || !slices.Equal(asked, []string{"a", "b"}) {
 		t.Errorf("checked the topics %v (%v), want a and b", asked, err)
 	}
 }

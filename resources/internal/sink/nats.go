@@ -47,8 +47,8 @@ func (n *natsSpec) check() error {
 	)
 }
 
-func (n *natsSpec) open(set *Set) target {
-	return &natsTarget{conn: set.nats.Open(n.Target), spec: n, subject: n.compileName()}
+func (n *natsSpec) open(to Sink) target {
+	return &natsTarget{conn: to.set.NATS.Open(n.Target), spec: n, subject: n.compileName()}
 }
 
 func (n *natsSpec) compileName() nameTemplate {

@@ -38,7 +38,7 @@ func TestTooLargeForNATS(t *testing.T) {
 		`"subject": "wide", "jetstream": false`: 1<<20 - 20,
 	} {
 		ctx, cancel := context.WithCancelCause(t.Context())
-		s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "format": "raw", `+fields+`}`), func(err error) {
+		s := newLocalSet(Options{}).open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "format": "raw", `+fields+`}`), func(err error) {
 			if err != nil {
 				cancel(err)
 			}
@@ -70,7 +70,7 @@ func TestNATSForbidsToPublish(t *testing.T) {
 	for _, jetStream := range []bool{false, true} {
 		for _, messages := range [][]Message{sampleMessages(1), sampleMessages(3)} {
 			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
-			s := newLocalSet(Options{}).Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": %q, "subject": "feed", "jetstream": %t, "timeout": "200ms",
+			s := newLocalSet(Options{}).open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": %q, "subject": "feed", "jetstream": %t, "timeout": "200ms",
 				"auth": {"type": "password", "username": "drm", "password": "secret"}}`, srv.URL, jetStream)), func(err error) {
 				if strings.Contains(fmt.Sprint(err), `Publish to "feed"; see auth`) {
 					cancel()
@@ -109,7 +109,7 @@ func TestNATSTrustEndsDuringABatch(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := newLocalSet(Options{}).Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": %q, "subject": %q, "jetstream": %t}`, srv.URL, subject, kept)), ignore)
+		s := newLocalSet(Options{}).open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": %q, "subject": %q, "jetstream": %t}`, srv.URL, subject, kept)), ignore)
 		if err := deliver(t.Context(), s, sampleMessages(1)); err != nil { // connect first
 			t.Fatal(err)
 		}
@@ -161,7 +161,7 @@ func cancelBlockedSend(t *testing.T, srv *natstest.Server, jetStream bool) error
 		}
 	}
 	r.run(t)
-	s := newLocalSet(Options{}).Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": "nats://%s", "subject": "feed", "jetstream": %t, "timeout": "5m"}`, r.Addr(), jetStream)), ignore)
+	s := newLocalSet(Options{}).open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": "nats://%s", "subject": "feed", "jetstream": %t, "timeout": "5m"}`, r.Addr(), jetStream)), ignore)
 	defer s.Close()
 	waiting, stop := context.WithTimeout(t.Context(), testTimeout)
 	defer stop()
@@ -187,7 +187,7 @@ func cancelBlockedSend(t *testing.T, srv *natstest.Server, jetStream bool) error
 func TestJetStreamLeavesNothingBehind(t *testing.T) {
 	srv := natstest.Start(t)
 	natstest.CreateStream(t, srv.JetStream(t), "FEED", "feed")
-	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed"}`), ignore)
+	s := newLocalSet(Options{}).open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed"}`), ignore)
 	defer s.Close()
 	for range 5 {
 		if err := deliver(t.Context(), s, sampleMessages(1)); err != nil {
@@ -210,7 +210,7 @@ func TestJetStreamIsSilent(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	silent := 0
-	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "timeout": "100ms", "retry": {"initial": "10ms"}}`), func(err error) {
+	s := newLocalSet(Options{}).open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "timeout": "100ms", "retry": {"initial": "10ms"}}`), func(err error) {
 		if strings.Contains(fmt.Sprint(err), "no response within 100ms") {
 			silent++
 		}
@@ -243,7 +243,7 @@ func TestJetStreamKeepsOrderInTrouble(t *testing.T) {
 		}
 	}
 	ballast := []uint64{2, 1}
-	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "retry": {"initial": "10ms"}}`), func(err error) {
+	s := newLocalSet(Options{}).open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "retry": {"initial": "10ms"}}`), func(err error) {
 		if err != nil && len(ballast) > 0 {
 			if err := stream.DeleteMsg(t.Context(), ballast[0]); err != nil {
 				t.Error(err)
@@ -291,7 +291,7 @@ func TestJetStreamKeepsOrderFromTheFirstTrouble(t *testing.T) {
 		t.Fatal(err)
 	}
 	var reported []error
-	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "retry": {"initial": "10ms"}}`), func(err error) {
+	s := newLocalSet(Options{}).open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "retry": {"initial": "10ms"}}`), func(err error) {
 		if reported = append(reported, err); len(reported) == 1 {
 			if err := stream.DeleteMsg(t.Context(), 1); err != nil {
 				t.Error(err)
@@ -328,7 +328,7 @@ func TestJetStreamOfAnOldServer(t *testing.T) {
 	}); err != nil || conn.Flush() != nil {
 		t.Fatal(err)
 	}
-	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "batch": {"max": 3}}`), ignore)
+	s := newLocalSet(Options{}).open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "batch": {"max": 3}}`), ignore)
 	defer s.Close()
 	if err := deliver(t.Context(), s, sampleMessages(6)); err != nil {
 		t.Fatal(err)
@@ -358,7 +358,7 @@ func TestJetStream(t *testing.T) {
 		spec := readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "`+name+`.{kind}.{id}"}`)
 		var senders sync.WaitGroup
 		for i := range 5 {
-			s := set.Open(spec, func(err error) {
+			s := set.open(spec, func(err error) {
 				if err != nil {
 					t.Errorf("%s: %v", name, err)
 				}
@@ -395,7 +395,7 @@ func TestJetStreamIsUnavailable(t *testing.T) {
 	srv := natstest.Start(t)
 	js := srv.JetStream(t)
 	var once sync.Once
-	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "timeout": "2s", "retry": {"max": "200ms"}}`), func(err error) {
+	s := newLocalSet(Options{}).open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "timeout": "2s", "retry": {"max": "200ms"}}`), func(err error) {
 		if err != nil && strings.Contains(err.Error(), "no stream stores this subject") {
 			once.Do(func() { natstest.CreateStream(t, js, "FEED", "feed") })
 		}
@@ -435,7 +435,7 @@ func TestPlainNATS(t *testing.T) {
 	if err != nil || conn.Flush() != nil {
 		t.Fatal(err)
 	}
-	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed.{id}", "jetstream": false, "format": "raw"}`), ignore)
+	s := newLocalSet(Options{}).open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed.{id}", "jetstream": false, "format": "raw"}`), ignore)
 	defer s.Close()
 	if err := deliver(t.Context(), s, sampleMessages(3)); err != nil {
 		t.Fatal(err)
@@ -460,7 +460,7 @@ func TestEndsWhileWaiting(t *testing.T) {
 		},
 	})
 	for _, spec := range []string{`{"type": "nats", "url": "` + srv.URL + `", "subject": "feed"}`, `{"type": "event", "topic": "feed"}`} {
-		s := set.Open(readSpec(t, spec), ignore)
+		s := set.open(readSpec(t, spec), ignore)
 		if err := deliver(&lateExpiryContext{Context: t.Context(), once: true}, s, sampleMessages(1)); !errors.Is(err, context.Canceled) {
 			t.Errorf("%s: deliver returned %v", spec, err)
 		}
@@ -477,7 +477,7 @@ func TestNATSWithoutHeaders(t *testing.T) {
 	srv := natstest.Start(t, func(o *server.Options) { o.NoHeaderSupport, o.JetStream = true, false })
 	ctx, stop := context.WithCancelCause(t.Context())
 	defer stop(nil)
-	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed"}`), func(err error) { stop(err) })
+	s := newLocalSet(Options{}).open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed"}`), func(err error) { stop(err) })
 	defer s.Close()
 	if err := deliver(ctx, s, sampleMessages(3)); err == nil || !strings.Contains(fmt.Sprint(context.Cause(ctx)), "use NATS 2.2 or later") {
 		t.Errorf("got %v, reported as %v; want the oldest version named", err, context.Cause(ctx))
@@ -490,7 +490,7 @@ func TestNATSSubjectsFromMessages(t *testing.T) {
 	srv := natstest.Start(t)
 	js := srv.JetStream(t)
 	streams := []jetstream.Stream{natstest.CreateStream(t, js, "A", "t.a"), natstest.CreateStream(t, js, "B", "t.b%2E%3E")}
-	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "t.${data}"}`), ignore)
+	s := newLocalSet(Options{}).open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "t.${data}"}`), ignore)
 	defer s.Close()
 	for range 2 { // pipelined, and then singly
 		expectUnsent(t, s, makeMessages("a", "c", "b.>", "a", "c", "b.>"), "t.c: no stream", 2, 5)
@@ -507,7 +507,7 @@ func TestOneIDOnTwoSubjects(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
 	stream := natstest.CreateStream(t, srv.JetStream(t), "T", "t.>")
-	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "t.${data}"}`), ignore)
+	s := newLocalSet(Options{}).open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "t.${data}"}`), ignore)
 	defer s.Close()
 	messages := makeMessages("a", "b", "a")
 	for i := range messages {
@@ -531,7 +531,7 @@ func TestPlainNATSDeniesManySinks(t *testing.T) {
 	set := newLocalSet(Options{})
 	var senders sync.WaitGroup
 	for i := range 20 {
-		s := set.Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": %q, "subject": "f%d.${data}", "jetstream": false,
+		s := set.open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": %q, "subject": "f%d.${data}", "jetstream": false,
 			"auth": {"type": "password", "username": "drm", "password": "secret"}}`, srv.URL, i)), ignore)
 		defer s.Close()
 		senders.Go(func() {
@@ -556,7 +556,7 @@ func TestSubjectTooLongForNATS(t *testing.T) {
 		for length, want := range map[int]string{4000: "<nil>", 4096: "rejects every message: publish message 7-3: the subject has 4096 bytes"} {
 			ctx, cancel := context.WithCancelCause(t.Context())
 			spec := fmt.Sprintf(`{"type": "nats", "url": %q, "subject": %q, "jetstream": %t}`, srv.URL, strings.Repeat("x", length), jetStream)
-			s := newLocalSet(Options{}).Open(readSpec(t, spec), func(err error) {
+			s := newLocalSet(Options{}).open(readSpec(t, spec), func(err error) {
 				if err != nil {
 					cancel(err)
 				}

@@ -20,10 +20,10 @@ import (
 func openRefusingSink(t *testing.T, status int, set Options, fields string) (Sink, *receiver) {
 	t.Helper()
 	rec := receive(t, func(_ int, w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
-	set.Clients = httpclient.NewClients(&egress.Guard{AllowLoopback: true})
+	set.Clients = httpclient.NewClients(&egress.Guard{AllowLoopback: true}, nil)
 	t.Cleanup(set.Clients.Close)
 	spec := readSpec(t, `{"type": "http", "url": "`+rec.URL+`", "retry": {"initial": "10ms", "max": "100ms", "give_up": "1s"}`+fields+`}`)
-	return NewSet(set).Open(spec, ignore), rec
+	return NewSet(set).open(spec, ignore), rec
 }
 
 // With on_error drop, messages that are not accepted in time are abandoned after more than one attempt.
@@ -142,19 +142,14 @@ func TestDeadLetters(t *testing.T) {
 
 // A sink that the node cannot serve reports how to fix that, and keeps retrying.
 func TestNotOnThisNode(t *testing.T) {
-	for spec, want := range map[string]string{
-		`{"type": "file", "path": "a"}`:   "--sink-dir",
-		`{"type": "event", "topic": "a"}`: "no event log",
-	} {
-		ctx, cancel := context.WithCancel(t.Context())
-		var reported error
-		s := NewSet(Options{}).Open(readSpec(t, spec), func(err error) {
-			reported = err
-			cancel()
-		})
-		if err := deliver(ctx, s, sampleMessages(1)); !errors.Is(err, context.Canceled) || reported == nil || !strings.Contains(reported.Error(), want) {
-			t.Errorf("%s: %v, reported %v", spec, err, reported)
-		}
-		s.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	var reported error
+	s := NewSet(Options{}).open(readSpec(t, `{"type": "file", "path": "a"}`), func(err error) {
+		reported = err
+		cancel()
+	})
+	defer s.Close()
+	if err := deliver(ctx, s, sampleMessages(1)); !errors.Is(err, context.Canceled) || reported == nil || !strings.Contains(reported.Error(), "--sink-dir") {
+		t.Errorf("%v, reported %v", err, reported)
 	}
 }

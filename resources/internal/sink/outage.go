@@ -143,7 +143,7 @@ func (b *Buffer[T]) describeOutage(err error) error {
 	}
 	o.reported = stall.Error{Err: err, Unanswered: o.unanswered}
 	if !b.owner.DescribeBacklog().CanWait {
-		o.reported.Retry = b.Sink.retries.retryNow
+		o.reported.Retry = b.Sink.retryNow
 	}
 	return new(o.reported)
 }

@@ -27,7 +27,7 @@ func openFailingFeed(t *testing.T, retry string, spec BufferSpec, n int, fail fu
 	t.Helper()
 	v := &gatedStdout{dropped: map[string]int{}}
 	set := NewSet(Options{Receive: func(context.Context, Message) error { return fail() }})
-	v.buffer.Open(set, readSpec(t, `{"type": "receive", "retry": `+retry+`}`), &spec, cluster.Claim{Held: t.Context()}, v)
+	v.buffer.Open(set, readSpec(t, `{"type": "receive", "retry": `+retry+`}`), &spec, cluster.Claim{Held: t.Context()}, newIdleCache(), v)
 	v.buffer.Show(cluster.Condition{State: control.StateConnected})
 	go func() {
 		for range n {
@@ -118,15 +118,15 @@ func TestWhichAttemptsAreUnanswered(t *testing.T) {
 		`{"type": "nats", "url": "nats://` + closed + `", "subject": "a", "timeout": "100ms"}`: true,
 		`{"type": "file", "path": "a"}`:                                                        true,
 	} {
-		set := newLocalSet(Options{Clients: httpclient.NewClients(&egress.Guard{AllowLoopback: true})})
-		s := set.Open(readSpec(t, spec), ignore)
+		set := newLocalSet(Options{Clients: httpclient.NewClients(&egress.Guard{AllowLoopback: true}, nil), Publish: failToPublish})
+		s := set.open(readSpec(t, spec), ignore)
 		var o outage
 		err := s.target.send(t.Context(), sampleMessages(1))
 		if o.recordResult(s, err); err == nil || o.unanswered.HasBegun() != want {
 			t.Errorf("%s: %v is unanswered: %t, want %t", spec, err, o.unanswered.HasBegun(), want)
 		}
 		s.Close()
-		set.clients.Close()
+		set.Clients.Close()
 	}
 }
 
@@ -145,7 +145,7 @@ func TestSinkErrorOutlastsAMove(t *testing.T) {
 			v := &gatedStdout{dropped: map[string]int{}}
 			set := NewSet(Options{Receive: func(context.Context, Message) error { return test.result }})
 			past := &cluster.Condition{State: control.StateSinkBlocked, Err: &stall.Error{Err: errors.New("503"), Retry: func() {}}}
-			v.buffer.Open(set, readSpec(t, `{"type": "receive"}`), &BufferSpec{}, cluster.Claim{Held: t.Context(), Past: past}, v)
+			v.buffer.Open(set, readSpec(t, `{"type": "receive"}`), &BufferSpec{}, cluster.Claim{Held: t.Context(), Past: past}, newIdleCache(), v)
 			defer v.buffer.Close(nil)
 			for _, state := range []string{control.StateConnecting, control.StateConnected} {
 				v.buffer.Show(cluster.Condition{State: state})

@@ -26,11 +26,11 @@ func (s *receiveSpec) check() error {
 	return nil
 }
 
-func (s *receiveSpec) open(set *Set) target {
-	if set.receive == nil {
+func (s *receiveSpec) open(to Sink) target {
+	if to.set.receive == nil {
 		return receiveTarget(func(context.Context, Message) error { return errNoReceive })
 	}
-	return set.receive
+	return to.set.receive
 }
 
 // findCallback returns the target for the program's callback, or nil if it has none.

@@ -79,8 +79,8 @@ func (r *redisSpec) compileName() nameTemplate {
 	return name
 }
 
-func (r *redisSpec) open(set *Set) target {
-	t := &redisTarget{set: set, spec: r, name: r.compileName()}
+func (r *redisSpec) open(to Sink) target {
+	t := &redisTarget{set: to.set, spec: r, name: r.compileName()}
 	t.switchServer("", false)
 	return t
 }
@@ -113,7 +113,7 @@ func (t *redisTarget) switchServer(addr string, asking bool) {
 		t.visited = append(t.visited, t.conn)
 	}
 	t.server, t.asking = redisServer{t.spec.Place(), addr, t.spec.Timeout}, asking
-	t.conn = t.set.redisConns.Open(t.server, func() *sharedConn { return newSharedConn(t.set.redis, addr) })
+	t.conn = t.set.redisConns.Open(t.server, func() *sharedConn { return newSharedConn(t.set.Redis, addr) })
 }
 
 func (t *redisTarget) close() {

@@ -99,7 +99,7 @@ func TestRedisPlannedFailover(t *testing.T) {
 	t.Parallel()
 	g := redistest.StartSentinelGroup(t)
 	fields := g.Fields() + `, "dial_timeout": "5m"` // also bounds the waits for a sentinel and for the promotion
-	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "redis", "stream": "a", "format": "raw", `+fields+`}`), ignore)
+	s := newLocalSet(Options{}).open(readSpec(t, `{"type": "redis", "stream": "a", "format": "raw", `+fields+`}`), ignore)
 	defer s.Close()
 	send(t, s, sampleMessages(1))
 	g.BeginFailover()

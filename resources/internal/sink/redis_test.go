@@ -32,7 +32,7 @@ func TestRedis(t *testing.T) {
 	set := newLocalSet(Options{})
 	url := `"url": "redis://` + server.Addr + `", "retry": {"max": "100ms"}`
 	var fixed sync.Once
-	stream := set.Open(readSpec(t, `{"type": "redis", "stream": "feed.{id}", `+url+`}`), func(err error) {
+	stream := set.open(readSpec(t, `{"type": "redis", "stream": "feed.{id}", `+url+`}`), func(err error) {
 		if err != nil && strings.Contains(err.Error(), "WRONGTYPE") {
 			fixed.Do(func() { _, _ = conn.Do("DEL", "feed.feed") })
 		}
@@ -58,7 +58,7 @@ func TestRedis(t *testing.T) {
 		t.Fatal(err)
 	}
 	listener.Receive()
-	channel := set.Open(readSpec(t, `{"type": "redis", "channel": "feed.${data}", "format": "raw", `+url+`}`), ignore)
+	channel := set.open(readSpec(t, `{"type": "redis", "channel": "feed.${data}", "format": "raw", `+url+`}`), ignore)
 	defer channel.Close()
 	if err := deliver(t.Context(), channel, sampleMessages(1)); err != nil {
 		t.Fatal(err)
@@ -75,7 +75,7 @@ func TestRedis(t *testing.T) {
 func TestRedisHangs(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "redis", "url": "redis://`+server.Addr+`", "stream": "a", "timeout": "100ms"}`), ignore)
+	s := newLocalSet(Options{}).open(readSpec(t, `{"type": "redis", "url": "redis://`+server.Addr+`", "stream": "a", "timeout": "100ms"}`), ignore)
 	defer s.Close()
 	if err := deliver(t.Context(), s, sampleMessages(1)); err != nil {
 		t.Fatal(err)
@@ -173,7 +173,7 @@ func (e writerFunc) Write(b []byte) (int, error) { e(b); return len(b), nil }
 
 func openRedis(t *testing.T, set *Set, addr, fields string, trouble func(error)) Sink {
 	t.Helper()
-	s := set.Open(readSpec(t, `{"type": "redis", "url": "redis://`+addr+`", "retry": {"initial": "10ms", "max": "50ms"}, `+fields+`}`), trouble)
+	s := set.open(readSpec(t, `{"type": "redis", "url": "redis://`+addr+`", "retry": {"initial": "10ms", "max": "50ms"}, `+fields+`}`), trouble)
 	t.Cleanup(s.Close)
 	return s
 }
@@ -282,7 +282,7 @@ func TestRedisChannelOfAFullServer(t *testing.T) {
 	server := redistest.Start(t, "--maxmemory", "1")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	defer cancel(nil)
-	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "redis", "channel": "c", "url": "`+server.URL()+`"}`), cancel)
+	s := newLocalSet(Options{}).open(readSpec(t, `{"type": "redis", "channel": "c", "url": "`+server.URL()+`"}`), cancel)
 	defer s.Close()
 	_ = deliver(ctx, s, sampleMessages(3))
 	if stats := fmt.Sprintf("%s", server.Do("INFO", "commandstats")); !strings.Contains(stats, "publish:calls=3,") {
@@ -297,7 +297,7 @@ func TestRedisTrimsOnlyWithMaxLen(t *testing.T) {
 		fields   string
 		min, max int64
 	}{{"", 1_001_001, 1_001_001}, {`, "max_len": 1000000`, 1_000_000, 1_000_200}} {
-		s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "redis", "stream": "s", "url": "`+server.URL()+`"`+step.fields+`}`), func(error) {})
+		s := newLocalSet(Options{}).open(readSpec(t, `{"type": "redis", "stream": "s", "url": "`+server.URL()+`"`+step.fields+`}`), func(error) {})
 		send(t, s, sampleMessages(1))
 		s.Close()
 		if n := server.Do("XLEN", "s").(int64); n < step.min || n > step.max {

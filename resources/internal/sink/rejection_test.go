@@ -29,7 +29,7 @@ func newPickySink(t *testing.T, fields string, spec *BufferSpec) *pickySink {
 	t.Helper()
 	p := &pickySink{gatedStdout: &gatedStdout{dropped: map[string]int{}}}
 	set := NewSet(Options{Publish: p.publish, Meter: metrics.Meter{Dropped: func(_, reason string, n int) { p.Dropped(reason, n) }}})
-	p.buffer.Open(set, readSpec(t, `{"type": "event", "topic": "t"`+fields+`}`), spec, cluster.Claim{Held: t.Context()}, p)
+	p.buffer.Open(set, readSpec(t, `{"type": "event", "topic": "t"`+fields+`}`), spec, cluster.Claim{Held: t.Context()}, newIdleCache(), p)
 	p.buffer.Show(cluster.Condition{State: control.StateConnected})
 	return p
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/pacing"
-	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // A timeout or the status 500 may be caused by one message, by the size of the batch, or by a sink that is down. Smaller
@@ -40,7 +39,6 @@ type retryState struct {
 	limit    batchLimit
 	progress progress
 	endDelay atomic.Pointer[context.CancelFunc] // ends the delay before a retry; nil outside one
-	tokens   *tokens.Cache                      // of the run; nil before Sink.UseTokens
 }
 
 // transfer is the state of one batch until each of its messages is accepted or abandoned.
@@ -246,11 +244,9 @@ func (s Sink) awaitRetry(ctx context.Context, delay time.Duration, interrupt <-c
 
 // retryNow drops the run's access tokens, and ends the delay of awaitRetry. It may be called from any goroutine, and
 // does not block.
-func (r *retryState) retryNow() {
-	if r.tokens != nil {
-		r.tokens.InvalidateAll()
-	}
-	r.endBackoff()
+func (s Sink) retryNow() {
+	s.tokens.InvalidateAll()
+	s.retries.endBackoff()
 }
 
 // endBackoff ends the delay of awaitRetry, and reports whether there was one.

@@ -37,7 +37,7 @@ func (d *table) insert(_ context.Context, batch []Message) error {
 
 func (d *table) open(t *testing.T, onError string) Sink {
 	t.Helper()
-	return NewSet(Options{ReceiveBatch: d.insert}).Open(readSpec(t, `{"type": "receive", "retry": {"jitter": "none"}, "on_error": "`+onError+`"}`), ignore)
+	return NewSet(Options{ReceiveBatch: d.insert}).open(readSpec(t, `{"type": "receive", "retry": {"jitter": "none"}, "on_error": "`+onError+`"}`), ignore)
 }
 
 func refuseRows(bad ...uint64) func([]Message) bool {
@@ -144,7 +144,7 @@ func TestStopInTheMiddleOfABatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, v := &table{accepts: refuseRows(8)}, &gatedStdout{dropped: map[string]int{}}
 		v.buffer.Open(NewSet(Options{ReceiveBatch: d.insert}), readSpec(t, `{"type": "receive", "batch": {"linger": "1s"}}`),
-			&BufferSpec{MaxMessages: 100, MaxBytes: 100}, cluster.Claim{Held: t.Context()}, v)
+			&BufferSpec{MaxMessages: 100, MaxBytes: 100}, cluster.Claim{Held: t.Context()}, newIdleCache(), v)
 		for range 10 {
 			if err := v.buffer.Push(t.Context(), "m"); err != nil {
 				t.Fatal(err)

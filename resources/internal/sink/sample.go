@@ -13,14 +13,14 @@ import (
 type sampleSpec struct {
 	targetSpec
 	run *sample.Run
-	set *Set
+	to  Sink
 
 	name      nameTemplate // zero if the sink has no subject, stream, channel or topic
 	eventType nameTemplate // zero unless the sink is event
 }
 
-func (s *sampleSpec) open(set *Set) target {
-	s.set = set
+func (s *sampleSpec) open(to Sink) target {
+	s.to = to
 	if named, ok := s.targetSpec.(interface{ compileName() nameTemplate }); ok {
 		s.name = named.compileName()
 	}
@@ -39,7 +39,7 @@ func (s *sampleSpec) close() {}
 // send implements target. An error goes to the report, because a retry would only repeat it.
 func (s *sampleSpec) send(ctx context.Context, batch []Message) error {
 	if spec, ok := s.targetSpec.(*httpSpec); ok { // package httpclient records the request
-		s.run.Fail(spec.open(s.set).send(ctx, batch))
+		s.run.Fail(spec.open(s.to).send(ctx, batch))
 		return nil
 	}
 	for _, m := range batch {

@@ -36,7 +36,6 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/footprint"
-	"github.com/drm-cluster/drm/internal/specs/secrets"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/metrics/rates"
 	"github.com/drm-cluster/drm/resources/internal/fence"
@@ -44,6 +43,8 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/natsconn"
 	"github.com/drm-cluster/drm/resources/internal/pool"
 	"github.com/drm-cluster/drm/resources/internal/redisconn"
+	"github.com/drm-cluster/drm/resources/internal/sample"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // Message is one message that a resource received.
@@ -63,9 +64,10 @@ type Message struct {
 	IsChange bool
 }
 
-// Options holds the dependencies that all sinks of a node share. Stdout is required.
-type Options struct {
+// Output has the destinations that the node's program provides.
+type Output struct {
 	Stdout io.Writer
+	Dir    string // root directory of file sinks; empty disables them
 	// Receive, if set, is called for each message of the sinks of type receive and stdout. After an error or a panic
 	// the message is retried. An error marked with cluster.Permanent refuses the message.
 	Receive func(context.Context, Message) error
@@ -73,58 +75,46 @@ type Options struct {
 	// retried in smaller parts, and a permanent error refuses only a message that is alone in its batch. It must
 	// neither keep nor change the slice.
 	ReceiveBatch func(context.Context, []Message) error
+}
 
-	Clients *httpclient.Clients                           // if nil, created with the strictest egress guard
-	Publish publishFunc                                   // if nil, sinks that publish events return an error
-	Full    func(ctx context.Context, topic string) error // optional; returns an error while the topic is full
-	NATS    *natsconn.Conns                               // if nil, created with the strictest egress guard
-	Redis   *redisconn.Dialer                             // if nil, created with the strictest egress guard
-	Dir     string                                        // root directory of file sinks; empty disables them
+// Options has the parts of a kindenv.Env that sinks use.
+type Options struct {
+	Output
+	Clients *httpclient.Clients
+	NATS    *natsconn.Conns
+	Redis   *redisconn.Dialer
+	Publish func(context.Context, []events.Event) []events.Receipt
+	Full    func(ctx context.Context, topic string) error
 	Meter   metrics.Meter
+	Sample  *sample.Run
 }
 
 // Set opens the sinks of a node and owns their shared connections and files. It is safe for concurrent use.
 type Set struct {
-	clients        *httpclient.Clients
-	publish        publishFunc
-	checkTopicFull func(context.Context, string) error
-	nats           *natsconn.Conns
-	redis          *redisconn.Dialer
-	dir            string
-	meter          metrics.Meter
-	budget         *footprint.Budget
-	stdout         *sharedStdout
-	receive        target // the program's callback, or nil
-	files          pool.Pool[string, *sharedFile]
-	redisConns     pool.Pool[redisServer, *sharedConn]
+	Options
+	budget     *footprint.Budget
+	stdout     *sharedStdout
+	receive    target // the program's callback, or nil
+	files      pool.Pool[string, *sharedFile]
+	redisConns pool.Pool[redisServer, *sharedConn]
 }
-
-// publishFunc has the signature of eventlog.Publisher's Publish method.
-type publishFunc = func(context.Context, []events.Event) []events.Receipt
 
 // NewSet returns a Set. Close it after all of its sinks are closed.
 func NewSet(o Options) *Set {
-	if o.Clients == nil {
-		o.Clients = httpclient.NewClients(nil)
-	}
-	if o.NATS == nil {
-		o.NATS = natsconn.New(natsconn.Options{})
-	}
-	if o.Redis == nil {
-		o.Redis = redisconn.NewDialer(nil)
-	}
-	return &Set{
-		clients: o.Clients, publish: o.Publish, checkTopicFull: o.Full, nats: o.NATS, redis: o.Redis, dir: o.Dir, meter: o.Meter,
-		budget: footprint.ProcessBudget(), stdout: newSharedStdout(o.Stdout), receive: o.findCallback(),
-	}
+	return &Set{Options: o, budget: footprint.ProcessBudget(), stdout: newSharedStdout(o.Stdout), receive: o.findCallback()}
 }
 
-// Open returns the sink that spec describes. The caller must close it. onAttempt is called after each attempt, with
-// the error if the attempt failed and with nil otherwise.
-func (s *Set) Open(spec Spec, onAttempt func(error)) Sink {
+// Open returns the sink that spec describes. The caller must close it. The sink shares the tokens of the run that owns
+// cache, and keeps that run's secrets out of gaps and dead letters. onAttempt is called after each attempt, with the
+// error if the attempt failed and with nil otherwise.
+func (s *Set) Open(spec Spec, cache *tokens.Cache, onAttempt func(error)) Sink {
 	k := spec.resolved()
-	retries := &retryState{limit: newBatchLimit(k.shared().Batch.Max)}
-	return Sink{set: s, spec: k.shared(), target: k.open(s), retries: retries, onAttempt: onAttempt}
+	if s.Sample != nil {
+		k = &sampleSpec{targetSpec: k, run: s.Sample}
+	}
+	opened := Sink{set: s, spec: k.shared(), tokens: cache, retries: &retryState{limit: newBatchLimit(k.shared().Batch.Max)}, onAttempt: onAttempt}
+	opened.target = k.open(opened)
+	return opened
 }
 
 // Close waits until a write to standard output that is in progress has finished, or until ctx ends.
@@ -152,7 +142,7 @@ type Sink struct {
 	target    target
 	retries   *retryState
 	onAttempt func(error)
-	secrets   *secrets.Set // nil without UseTokens
+	tokens    *tokens.Cache // of the run
 }
 
 // Linger waits up to batch.linger for a batch to fill. It returns early when enough is closed or ctx ends. It returns
@@ -220,7 +210,7 @@ func countData(messages []Message) (n int) {
 // countAbandoned counts n messages of m's resource as dropped.
 func (s Sink) countAbandoned(m Message, n int) {
 	kind, _ := splitSource(m)
-	s.set.meter.Drop(kind, metrics.DropRefused, n)
+	s.set.Meter.Drop(kind, metrics.DropRefused, n)
 }
 
 // callsProgram reports whether the target is a callback of the program.
@@ -256,8 +246,8 @@ func (s Sink) attempt(ctx context.Context, batch []Message) error {
 // countAttempt adds one attempt to the metrics, and its accepted messages and its failure, if any, to the resource's
 // rates.
 func (s Sink) countAttempt(batch []Message, took time.Duration, err error) {
-	s.set.meter.Send(s.spec.Type, took, err == nil)
-	if s.set.meter.Rates == nil {
+	s.set.Meter.Send(s.spec.Type, took, err == nil)
+	if s.set.Meter.Rates == nil {
 		return
 	}
 	kind, id, _ := strings.Cut(strings.TrimPrefix(batch[0].Source, "drm/"), "/")
@@ -272,8 +262,8 @@ func (s Sink) countAttempt(batch []Message, took time.Duration, err error) {
 	case *partialError:
 		accepted = len(batch) - len(e.messages) - len(e.untried)
 	}
-	s.set.meter.Rates.Count(cluster.Key{Kind: kind, ID: id}, rates.Deliveries, accepted)
-	s.set.meter.Rates.Count(cluster.Key{Kind: kind, ID: id}, rates.Errors, failed)
+	s.set.Meter.Rates.Count(cluster.Key{Kind: kind, ID: id}, rates.Deliveries, accepted)
+	s.set.Meter.Rates.Count(cluster.Key{Kind: kind, ID: id}, rates.Errors, failed)
 }
 
 // refusalError reports that the target permanently refused some messages of a batch and accepted the others.

@@ -7,14 +7,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/cloudevent"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/specs"
@@ -24,6 +28,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/natsconn"
 	"github.com/drm-cluster/drm/resources/internal/redisconn"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // testTimeout is how long a test waits for something that should happen immediately.
@@ -132,7 +137,7 @@ func TestStdoutLinesDoNotMix(t *testing.T) {
 	var senders sync.WaitGroup
 	for range 20 {
 		senders.Go(func() {
-			if err := deliver(t.Context(), set.Open(Spec{}, ignore), sampleMessages(50)); err != nil {
+			if err := deliver(t.Context(), set.open(Spec{}, ignore), sampleMessages(50)); err != nil {
 				t.Error(err)
 			}
 		})
@@ -154,7 +159,7 @@ func TestStdoutHangs(t *testing.T) {
 	for range 2 { // one that writes, and one that waits for the lock
 		ctx, cancel := context.WithCancelCause(t.Context())
 		result := make(chan error)
-		go func() { result <- deliver(ctx, set.Open(Spec{}, ignore), sampleMessages(1)) }()
+		go func() { result <- deliver(ctx, set.open(Spec{}, ignore), sampleMessages(1)) }()
 		cancel(cause)
 		if err := <-result; !errors.Is(err, cause) {
 			t.Errorf("deliver returned %v", err)
@@ -162,7 +167,7 @@ func TestStdoutHangs(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	result := make(chan error)
-	go func() { result <- deliver(ctx, set.Open(Spec{}, ignore), sampleMessages(1)) }()
+	go func() { result <- deliver(ctx, set.open(Spec{}, ignore), sampleMessages(1)) }()
 	if _, err := r.Read(make([]byte, 1)); err != nil { // a write is now in the middle of a line
 		t.Fatal(err)
 	}
@@ -197,7 +202,7 @@ func TestStdoutRecovers(t *testing.T) {
 	out := &failOnceWriter{}
 	var reported []error
 	set := NewSet(Options{Stdout: out})
-	if err := deliver(t.Context(), set.Open(Spec{}, func(err error) { reported = append(reported, err) }), sampleMessages(2)); err != nil {
+	if err := deliver(t.Context(), set.open(Spec{}, func(err error) { reported = append(reported, err) }), sampleMessages(2)); err != nil {
 		t.Fatal(err)
 	}
 	if got := strings.Count(out.String(), "\n"); got != 3 || !strings.HasPrefix(out.String(), "{\"spe\n{\"specversion") {
@@ -210,7 +215,7 @@ func TestStdoutRecovers(t *testing.T) {
 
 func newLocalSet(o Options) *Set {
 	egressGuard := &egress.Guard{AllowLoopback: true}
-	o.NATS, o.Redis = natsconn.New(natsconn.Options{Guard: egressGuard}), redisconn.NewDialer(egressGuard)
+	o.NATS, o.Redis = natsconn.New(egressGuard, "", slog.New(slog.DiscardHandler)), redisconn.NewDialer(egressGuard)
 	return NewSet(o)
 }
 
@@ -227,4 +232,19 @@ func (l *lateExpiryContext) Err() error {
 	}
 	l.over.Store(l.once)
 	return l.Context.Err()
+}
+
+// newIdleCache returns the token cache of a run that never logs in.
+func newIdleCache() *tokens.Cache {
+	return tokens.NewCache(context.Background(), nil, cluster.Claim{})
+}
+
+// open opens a sink for a run that never logs in.
+func (s *Set) open(spec Spec, onAttempt func(error)) Sink {
+	return s.Open(spec, newIdleCache(), onAttempt)
+}
+
+// failToPublish is Options.Publish while etcd is down.
+func failToPublish(_ context.Context, all []events.Event) []events.Receipt {
+	return slices.Repeat([]events.Receipt{{Err: errors.New("etcd is down")}}, len(all))
 }

@@ -24,7 +24,7 @@ type Spec struct {
 type targetSpec interface {
 	shared() *commonSpec
 	check() error
-	open(s *Set) target
+	open(to Sink) target // to has no target yet
 }
 
 // Values of on_error, the policy for messages that the target refuses or does not accept within retry.give_up.

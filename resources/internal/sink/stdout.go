@@ -16,11 +16,11 @@ func defaultStdout() *stdoutSpec { return &stdoutSpec{defaultCommon(metrics.Sink
 
 func (s *stdoutSpec) check() error { return nil }
 
-func (s *stdoutSpec) open(set *Set) target {
-	if set.receive != nil {
-		return set.receive
+func (s *stdoutSpec) open(to Sink) target {
+	if to.set.receive != nil {
+		return to.set.receive
 	}
-	return &stdoutTarget{s, set.stdout}
+	return &stdoutTarget{s, to.set.stdout}
 }
 
 // stdoutTarget writes each message as one line. Lines of different resources never interleave.

@@ -13,7 +13,6 @@ import (
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/pacing"
-	"github.com/drm-cluster/drm/resources/internal/sample"
 )
 
 const (
@@ -48,7 +47,7 @@ type keptLogin struct {
 func (c *Cache) KeepFresh(id any, prepare func() (Login, error)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed || sample.From(c.run) != nil {
+	if c.closed {
 		return
 	}
 	if c.ahead == nil {
@@ -188,8 +187,8 @@ func (c *Cache) refreshIfDue(prepare func() (Login, error)) result {
 		next = keepToken(newFailedResult(&l, last, &attempt{err: err, inBackground: true}), c.findResult(l.Secret))
 	}
 	c.setResult(l.Secret, next)
-	if book := c.record.book; book != nil && next.failures != nil && !fence.Ended(c.run) {
-		book.Logger().Warn("a background refresh of the token has failed",
+	if next.failures != nil && !fence.Ended(c.run) {
+		c.record.book.Logger().Warn("a background refresh of the token has failed",
 			"kind", c.record.key.Kind, "resource", c.record.key.ID, "err", c.Secrets.HideError(next.failures.err))
 	}
 	return next

@@ -48,7 +48,7 @@ func (i *issuer) prepareLogin() (Login, error) {
 
 // startRun returns a cache that keeps the issuer's login fresh, and the login.
 func (i *issuer) startRun(t *testing.T) (*Cache, Login) {
-	c := NewCache(t.Context(), nil, cluster.Claim{})
+	c := NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()})
 	t.Cleanup(c.Close)
 	c.KeepFresh(i, i.prepareLogin)
 	l, _ := i.prepareLogin()
@@ -97,7 +97,7 @@ func TestRefreshTokenDoesNotExpireUnused(t *testing.T) {
 
 func TestOnlyRefreshTokensAreKeptFresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := NewCache(t.Context(), nil, cluster.Claim{})
+		c := NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()})
 		defer c.Close()
 		c.KeepFresh(t, func() (Login, error) {
 			return Login{Request: func(context.Context, string) (Grant, error) {
@@ -140,7 +140,7 @@ func TestCloseWaitsForABackgroundRefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		run, stop := context.WithCancel(t.Context())
 		defer stop()
-		c := NewCache(run, nil, cluster.Claim{Held: t.Context()})
+		c := NewCache(run, statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()})
 		c.KeepFresh(t, func() (Login, error) {
 			return Login{Secret: "s", RefreshToken: "R0", Request: func(ctx context.Context, _ string) (Grant, error) {
 				httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{})
@@ -213,7 +213,7 @@ func TestNoBackgroundRefreshDuringADrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node, leave := context.WithCancel(t.Context())
 		i := &issuer{grant: Grant{Lifetime: time.Hour}}
-		c := NewCache(context.WithValue(t.Context(), stall.GuardKey{}, &stall.Guard{Leaving: node.Done()}), nil, cluster.Claim{})
+		c := NewCache(context.WithValue(t.Context(), stall.GuardKey{}, &stall.Guard{Leaving: node.Done()}), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()})
 		defer c.Close()
 		c.KeepFresh(i, i.prepareLogin)
 		before := i.answerFor(2*time.Minute, nil)
@@ -231,7 +231,7 @@ func TestFirstCheckIsNeitherEarlyNorLate(t *testing.T) {
 		defer openSchedules.Add(-others)
 		for _, overdue := range []bool{false, true} {
 			i := &issuer{grant: Grant{Lifetime: time.Hour}}
-			c := NewCache(t.Context(), nil, cluster.Claim{})
+			c := NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()})
 			c.KeepFresh(i, i.prepareLogin)
 			if overdue { // as Obtain does with the token of a former holder
 				c.setResult("s", result{token: "a", expires: time.Now().Add(time.Hour), refreshAt: time.Now().Add(-time.Hour)})

@@ -14,6 +14,8 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/stall"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
 )
 
 // answer is what a scriptedLogin gets in place of a token.
@@ -41,7 +43,7 @@ type scriptedLogin struct {
 }
 
 func startScriptedLogin(run context.Context, t *testing.T) *scriptedLogin {
-	s := &scriptedLogin{Cache: NewCache(run, nil, cluster.Claim{})}
+	s := &scriptedLogin{Cache: NewCache(run, statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: run})}
 	t.Cleanup(s.Close)
 	s.login = Login{Secret: "s", RefreshToken: "R0", Request: s.request}
 	s.OnCheck = func(_, refusal error) {

@@ -83,7 +83,7 @@ func TestNoRefreshWithoutWritePermission(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, book := statetest.Open(t, lease.Config{Endpoints: a.etcd.Endpoints(), User: "node", Password: "hush"})
-	a.wantNoRefresh(NewCache(ctx, book, claim), "lacks write permission")
+	a.wantNoRefresh(NewCache(ctx, book, cluster.Claim{Key: claim.Key, Epoch: claim.Epoch, Held: ctx}), "lacks write permission")
 }
 
 func TestCloseStoresAnUnsavedToken(t *testing.T) {
@@ -106,7 +106,7 @@ func TestCloseStoresAnUnsavedToken(t *testing.T) {
 func TestCloseGivesUpBeforeTheStopCountsAsStuck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		book := state.New(nil, state.Options{}) // never runs, so no write succeeds
-		c := NewCache(t.Context(), book, cluster.Claim{})
+		c := NewCache(t.Context(), book, cluster.Claim{Held: t.Context()})
 		c.record.runState, c.record.unsaved = book.Page(cluster.Claim{}), true
 		began := time.Now()
 		if c.Close(); time.Since(began) >= 5*time.Second {

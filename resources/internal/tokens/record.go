@@ -41,7 +41,7 @@ type entry struct {
 
 // record is a resource's key below state.TokensRoot: a JSON list of entries, newest first.
 type record struct {
-	book     *state.Book // nil: nothing is stored
+	book     *state.Book
 	key      cluster.Key
 	epoch    int64
 	runState *state.Page // opened on first use
@@ -54,8 +54,6 @@ type record struct {
 func (r *record) synchronize(ctx context.Context) error {
 	defer limit.Pause(ctx)() // the store has its own timeouts
 	switch {
-	case r.book == nil:
-		return nil
 	case r.unsaved:
 		return r.save(ctx, false)
 	case r.runState == nil:
@@ -75,7 +73,7 @@ func (r *record) synchronize(ctx context.Context) error {
 // dropStored frees the memory of what the next synchronize reads again. It keeps the refresh tokens, in case somebody
 // deletes the key.
 func (r *record) dropStored() {
-	if r.book != nil && !r.unsaved && r.runState != nil {
+	if !r.unsaved && r.runState != nil {
 		r.runState = nil
 		r.removeAccessTokens()
 	}
@@ -90,18 +88,12 @@ func (r *record) removeAccessTokens() bool {
 
 // probeWrite returns the error that save would return now. Call synchronize first.
 func (r *record) probeWrite(ctx context.Context) error {
-	if r.book == nil {
-		return nil
-	}
 	defer limit.Pause(ctx)()
 	return r.runState.ProbeTokens(ctx)
 }
 
 // save writes the record. rotated means that a refresh token was put since the last call.
 func (r *record) save(ctx context.Context, rotated bool) error {
-	if r.book == nil {
-		return nil
-	}
 	ctx, cancel := limit.WithTimeout(ctx, storeTimeout, nil).FixDeadline()
 	defer cancel()
 	value, err := json.Marshal(r.entries)

@@ -13,6 +13,8 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 )
 
@@ -27,7 +29,7 @@ func TestClientsShareOneRefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var requests int
 		var failure error
-		c := NewCache(t.Context(), nil, cluster.Claim{})
+		c := NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()})
 		defer c.Close()
 		r := newRegistry(c, Login{RefreshToken: "refresh", Request: func(context.Context, string) (Grant, error) {
 			time.Sleep(time.Second)
@@ -70,7 +72,7 @@ func TestClientsShareOneRefresh(t *testing.T) {
 // The client hangs up before the refresh has a connection, and the run is closed before it has an answer.
 func TestRefreshOutlivesItsClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := NewCache(t.Context(), nil, cluster.Claim{})
+		c := NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()})
 		r := newRegistry(c, Login{RefreshToken: "first", Request: func(ctx context.Context, _ string) (Grant, error) {
 			time.Sleep(2 * time.Second)
 			httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{})
@@ -102,7 +104,7 @@ func TestTokenOfAStoppingRun(t *testing.T) {
 		run, stop := context.WithCancel(held)
 		var registries [2]*Registry
 		for i := range registries {
-			c := NewCache(run, nil, cluster.Claim{Held: held})
+			c := NewCache(run, statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: held})
 			defer c.Close()
 			registries[i] = newRegistry(c, Login{RefreshToken: "refresh", Request: func(context.Context, string) (Grant, error) {
 				return Grant{AccessToken: "access", Lifetime: time.Hour}, nil

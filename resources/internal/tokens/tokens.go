@@ -135,12 +135,8 @@ type Cache struct {
 	history  limit.History // of the logins
 }
 
-// NewCache returns the Cache of the run with the context ctx. It reads nothing yet. If book is nil, tokens are kept in
-// memory only. Call Close before the run returns.
+// NewCache returns the Cache of the run with the context ctx. It reads nothing yet. Call Close before the run returns.
 func NewCache(ctx context.Context, book *state.Book, c cluster.Claim) *Cache {
-	if c.Held == nil {
-		c.Held = ctx
-	}
 	cache := &Cache{
 		Secrets: secrets.NewSet(c.Spec), run: ctx, held: c.Held, busy: make(chan struct{}, 1), record: record{book: book, key: c.Key, epoch: c.Epoch},
 	}

@@ -41,7 +41,7 @@ func newAccount(t *testing.T) *account {
 
 // startRun claims the resource under a new epoch.
 func (a *account) startRun() *Cache {
-	return NewCache(a.Context(), a.book, cluster.Claim{Key: a.key, Epoch: statetest.Put(a, a.store, cluster.ClaimPath(a.key), "{}")})
+	return NewCache(a.Context(), a.book, cluster.Claim{Key: a.key, Held: a.Context(), Epoch: statetest.Put(a, a.store, cluster.ClaimPath(a.key), "{}")})
 }
 
 func (a *account) makeLogin(secret string) Login {
@@ -166,7 +166,7 @@ func TestRequestsPerHour(t *testing.T) {
 		"retry-after":  {Grant{RetryAfter: time.Minute}, errors.New("429"), 60, 60},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c, requests := NewCache(t.Context(), nil, cluster.Claim{}), 0
+			c, requests := NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()}), 0
 			l := Login{Request: func(context.Context, string) (Grant, error) { requests++; return tc.grant, tc.err }}
 			for range 3600 {
 				if _, err := c.Obtain(t.Context(), l); !errors.Is(err, tc.err) {
@@ -203,7 +203,7 @@ func TestStopDoesNotCancelAConnectedRefresh(t *testing.T) {
 			synctest.Wait()
 			return Grant{AccessToken: "a", RefreshToken: "R1"}, ctx.Err()
 		}
-		cache := NewCache(run, nil, cluster.Claim{Held: t.Context()})
+		cache := NewCache(run, statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()})
 		if token, err := cache.Obtain(run, Login{Secret: "s", RefreshToken: "R0", Request: request}); token != "a" || err != nil {
 			t.Errorf("the refresh was cut off: token %q, %v", token, err)
 		}

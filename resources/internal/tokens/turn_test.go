@@ -11,6 +11,8 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/internal/testing/statetest"
 )
 
 // slowEndpoint is a token endpoint that answers ten requests a second, one after another.
@@ -40,7 +42,7 @@ func TestLoginsTakeTurns(t *testing.T) {
 		const accounts, needed = 3000, 200
 		e, caches := &slowEndpoint{worker: make(chan struct{}, 1)}, make([]*Cache, accounts)
 		for i := range caches {
-			caches[i] = NewCache(t.Context(), nil, cluster.Claim{})
+			caches[i] = NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()})
 			defer caches[i].Close()
 			caches[i].KeepFresh(e, e.prepareLogin)
 		}
@@ -69,7 +71,7 @@ func TestLoginsTakeTurns(t *testing.T) {
 // timeout.
 func TestARefreshPausesItsCallersTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := NewCache(t.Context(), nil, cluster.Claim{})
+		c := NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()})
 		defer c.Close()
 		ctx := limit.WithTimeout(t.Context(), time.Second, errors.New("late"))
 		defer ctx.Cancel()
@@ -97,7 +99,7 @@ func TestOverloadHoldsFirstLoginsBack(t *testing.T) {
 			}
 			return late
 		}).Bind(t.Context())
-		e, running := &slowEndpoint{worker: make(chan struct{}, 1)}, NewCache(ctx, nil, cluster.Claim{})
+		e, running := &slowEndpoint{worker: make(chan struct{}, 1)}, NewCache(ctx, statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: ctx})
 		defer running.Close()
 		l, _ := e.prepareLogin()
 		_, _ = running.Obtain(ctx, l)
@@ -106,7 +108,7 @@ func TestOverloadHoldsFirstLoginsBack(t *testing.T) {
 			t.Fatal("want an overload")
 		}
 		for i := range 2 * accounts {
-			c := NewCache(ctx, nil, cluster.Claim{})
+			c := NewCache(ctx, statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: ctx})
 			defer c.Close()
 			if i < accounts {
 				c.KeepFresh(e, e.prepareLogin)
