@@ -66,11 +66,15 @@ const (
 var sampleCases = []sampleCase{
 	{
 		name: "csv", kind: "http_poll", spec: pollSpec + "format: csv\nemit: items\nid: data.sku",
-		samples: []string{"Our price list\r\nsku;name;note\r\n007;Caf\xe9\r\n\r\nNo warranty"},
+		samples: []string{"Our price list\r\nsku;name;note\r\n007;Café\r\n\r\nNo warranty"},
 		want: []string{
-			"warning charset: the body is not UTF-8, so windows-1252 is a guess", `guess csv.delimiter: ";"`, "guess csv.skip_rows: 1",
+			`guess csv.delimiter: ";"`, "guess csv.skip_rows: 1",
 			"csv.columns: sku, name, note", "line 3 lack", "from line 5 on", `item id 007: {"sku":"007","name":"Café","note":""}`, "1 item",
 		},
+	},
+	{
+		name: "csv in an unknown charset", kind: "http_poll", spec: pollSpec + "format: csv\nemit: items", samples: []string{"a;b\n7;\xf8\n"},
+		code: exitError, want: []string{`line 2 of the body is not valid in "utf-8"; set charset`},
 	},
 	{
 		name: "csv without guesses", kind: "http_poll", not: "guess", samples: []string{"7;\xf8\n"}, want: []string{`{"a":"7","b":"ř"}`},

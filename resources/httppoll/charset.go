@@ -2,206 +2,100 @@ package httppoll
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"mime"
 	"regexp"
 	"strings"
 	"unicode/utf8"
 
-	"golang.org/x/net/html/charset"
 	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/htmlindex"
 	"golang.org/x/text/encoding/ianaindex"
-
-	"github.com/drm-cluster/drm/internal/base/text"
-	"github.com/drm-cluster/drm/internal/specs"
+	"golang.org/x/text/encoding/unicode"
 )
 
 const byteOrderMark = "\ufeff"
 
-// charsetField is the field "charset": the label of the encoding of all responses, or "" if that is to be detected.
-type charsetField string
+// adviceCharset is the remedy for a body that is not valid in its charset.
+const adviceCharset = `set charset to its encoding, such as "windows-1252" (western Europe), "windows-1250" (central Europe), ` +
+	`"windows-1251" (Cyrillic), "shift_jis", "utf-16le" or "utf-8"`
 
-func (c charsetField) check() error {
-	return specs.WrongIf(c != "" && findEncoding(string(c)) == nil, "charset",
-		fmt.Sprintf(`is %.50q, which is unknown; write a name such as "windows-1250", "shift_jis" or "utf-8"`, c))
-}
+var xmlEncoding = regexp.MustCompile(`^\s*<\?xml\s[^>]*?encoding\s*=\s*["']([^"']+)`)
 
-// findEncoding returns the encoding that browsers know by a label, or else the IANA does, such as cp850; or nil.
-func findEncoding(label string) encoding.Encoding {
-	if found, name := charset.Lookup(label); found != nil && name != "replacement" {
-		return found
+// decodeBody returns a body in UTF-8, without a byte order mark. Its charset is the spec's, else the mark's, else the
+// content type's, else the XML declaration's, and otherwise UTF-8. After an error, the text is only good for messages.
+func (s *spec) decodeBody(body []byte, contentType string) ([]byte, error) {
+	marked, body := cutMark(body)
+	_, params, _ := mime.ParseMediaType(contentType) // a malformed one names no charset
+	label := cmp.Or(s.Charset, marked, params["charset"], s.declaredCharset(body), "utf-8")
+	if isUTF16(label) && isUTF16(marked) { // "utf-16" leaves the byte order to the mark
+		label = marked
 	}
-	found, _ := ianaindex.IANA.Encoding(label) // nil after an error
-	return found
-}
-
-// convertBody returns body in UTF-8. c is not empty. Only a byte order mark overrides it.
-func (c charsetField) convertBody(body []byte, g *guesses) ([]byte, error) {
-	label := string(c)
-	if bytes.HasPrefix(body, []byte(byteOrderMark)) {
-		label = "utf-8"
-	} else if text.IsUTF16(body) {
-		label = detectUTF16(body)
-	}
-	return g.convertNamed(body, label)
-}
-
-// convertNamed is convertCharset with a warning of bytes that the charset doesn't have.
-func (g *guesses) convertNamed(body []byte, label string) ([]byte, error) {
 	doc, err := convertCharset(body, label)
-	if line := findInvalidLine(doc); line > 0 {
-		*g = append(*g, guess{"charset", fmt.Sprintf("line %d is not valid in %s, so it has \ufffd in place of some bytes", line, label), true})
+	switch {
+	case isUTF16(marked) && label != marked, bytes.IndexByte(doc[:min(len(doc), 2)], 0) >= 0: // UTF-16 may be valid in label by chance
+		err = fmt.Errorf("the body is not in %.50q, but seems to be UTF-16 or binary; %s", label, adviceCharset)
+	case isUTF16(label) && s.Charset+marked == "" && bytes.IndexByte(body, 0) < 0: // in UTF-16, each ASCII character has a NUL
+		err = fmt.Errorf("the body is not in %.50q, although the response says so; %s", label, adviceCharset)
 	}
 	return doc, err
 }
 
-// convertUnnamed converts a body that is not UTF-8 and names no charset from Windows-1252, which Excel writes in
-// western Europe and America. Any bytes are valid in it.
-func (g *guesses) convertUnnamed(body []byte) ([]byte, error) {
-	*g = append(*g, guess{"charset", `the body is not UTF-8, so windows-1252 is a guess; set charset to that, or to another such as "windows-1250"`, true})
-	return convertCharset(body, "windows-1252")
-}
-
-// findInvalidLine returns the number of the first line with invalid UTF-8 or a replacement character, or 0.
-func findInvalidLine(doc []byte) int {
-	if at := bytes.IndexRune(doc, utf8.RuneError); at >= 0 {
-		return 1 + bytes.Count(doc[:at], []byte("\n"))
-	}
-	return 0
-}
-
-// decodeJSON converts JSON, or any text that is not parsed, to UTF-8 if its charset is known.
-func (c charsetField) decodeJSON(body []byte, contentType string, g *guesses) []byte {
-	if c != "" {
-		if doc, err := c.convertBody(body, g); err == nil {
-			return doc
+// convertCharset returns body in UTF-8, and an error if it is not valid in the charset. UTF-8 is not copied.
+func convertCharset(body []byte, label string) (doc []byte, err error) {
+	from, doc, isValid := findEncoding(label), body, false
+	switch from {
+	case nil:
+		return doc, fmt.Errorf("the body's charset %.50q is unknown; %s", label, adviceCharset)
+	case unicode.UTF8:
+		isValid = utf8.Valid(doc)
+	default:
+		doc, _ = from.NewDecoder().Bytes(body) // it puts U+FFFD in place of invalid bytes, and doesn't fail
+		if isValid = !bytes.Contains(doc, []byte("\ufffd")); !isValid {
+			again, _ := from.NewEncoder().Bytes(doc) // only a U+FFFD that the body really has gives the same bytes
+			isValid = bytes.Equal(again, body)
 		}
 	}
-	believed := dropWrongCharset(body, contentType)
-	if believed != contentType {
-		g.add("charset", "utf-8, although Content-Type names %s", findCharset(contentType))
+	if !isValid {
+		line := 1 + bytes.Count(doc[:bytes.IndexRune(doc, utf8.RuneError)], []byte("\n"))
+		err = fmt.Errorf("line %d of the body is not valid in %.50q; %s", line, label, adviceCharset)
 	}
-	return decodeText(body, believed)
+	return doc, err
 }
 
-// dropWrongCharset returns contentType, or "" if it names another charset for a body in UTF-8. Such a charset is the web
-// server's default. UTF-16 and ISO-2022-JP can be valid UTF-8 too, but then have the bytes NUL or ESC.
-func dropWrongCharset(body []byte, contentType string) string {
-	if namesOtherCharset(contentType) && utf8.Valid(body) && !bytes.ContainsAny(body, "\x00\x1b") {
-		return ""
-	}
-	return contentType
-}
-
-// namesOtherCharset reports whether a content type names a known charset other than UTF-8.
-func namesOtherCharset(contentType string) bool {
-	_, name := charset.Lookup(findCharset(contentType))
-	return name != "" && name != "utf-8"
-}
-
-// decodeText converts a body from the charset of its content type, if that is known, and removes a byte order mark.
-func decodeText(body []byte, contentType string) []byte {
-	body, marked := bytes.CutPrefix(body, []byte(byteOrderMark))
-	if !marked && namesOtherCharset(contentType) {
-		if converted, err := convertCharset(body, findCharset(contentType)); err == nil {
-			return converted
+// cutMark returns the charset that a byte order mark at the start of body names, or "", and body without the mark.
+func cutMark(body []byte) (label string, rest []byte) {
+	for _, m := range [...]struct{ mark, label string }{{byteOrderMark, "utf-8"}, {"\xff\xfe", "utf-16le"}, {"\xfe\xff", "utf-16be"}} {
+		if rest, found := bytes.CutPrefix(body, []byte(m.mark)); found {
+			return m.label, rest
 		}
 	}
-	return body
+	return "", body
 }
 
-// findCharset returns the charset parameter of a content type, or "".
-func findCharset(contentType string) string {
-	_, params, _ := mime.ParseMediaType(contentType) // a malformed one names no charset
-	return params["charset"]
-}
-
-// convertCharset returns body in UTF-8, without a byte order mark.
-func convertCharset(body []byte, label string) ([]byte, error) {
-	from := findEncoding(label)
-	if from == nil {
-		return nil, fmt.Errorf("decode the body: the encoding %.50q is unknown; set charset", label)
-	}
-	body, err := from.NewDecoder().Bytes(body)
-	return bytes.TrimPrefix(body, []byte(byteOrderMark)), err
-}
-
-// detectUTF16 returns the label of UTF-16 that starts with a byte order mark or a Latin letter, or "" for another body.
-func detectUTF16(body []byte) string {
-	switch start := string(body[:min(len(body), 2)]); {
-	case start == "\xfe\xff", strings.HasPrefix(start, "\x00"):
-		return "utf-16be"
-	case start == "\xff\xfe", strings.HasSuffix(start, "\x00"):
-		return "utf-16le"
+// declaredCharset returns the charset in the XML declaration of body, or "" if there is none or the format is another.
+func (s *spec) declaredCharset(body []byte) string {
+	if s.Format == formatXML {
+		if match := xmlEncoding.FindSubmatch(body); match != nil {
+			return string(match[1])
+		}
 	}
 	return ""
 }
 
-// isMultibyte reports whether r was decoded from several bytes of valid UTF-8.
-func isMultibyte(r rune) bool { return r >= utf8.RuneSelf && r != utf8.RuneError }
-
-// provesUTF8 is isMultibyte without the rare characters that Windows-1252 forms by accident, as with É® or ß“.
-func provesUTF8(r rune) bool {
-	return isMultibyte(r) && (r < 0x180 || r >= 0x370 && r < 0x700 || r >= 0x800)
+// findEncoding returns the encoding that browsers know by a label, or else the IANA does, such as cp850; or nil.
+func findEncoding(label string) encoding.Encoding {
+	found, err := htmlindex.Get(label)
+	if err != nil || found == encoding.Replacement {
+		found, _ = ianaindex.IANA.Encoding(label) // nil after an error
+	}
+	return found
 }
 
-// decodeCSV converts a table to UTF-8. If the charset is unknown and parts look like UTF-8, as happens in Shift_JIS and
-// in a mixture, it returns the table unchanged, with an error.
-func (c charsetField) decodeCSV(body []byte, contentType string, g *guesses) ([]byte, error) {
-	doc, isMarked := bytes.CutPrefix(body, []byte(byteOrderMark))
-	switch utf16 := detectUTF16(body); {
-	case c != "":
-		return c.convertBody(body, g)
-	case utf16 != "":
-		g.add("charset", "%s", utf16)
-		return convertCharset(body, utf16)
-	case !isMarked && namesOtherCharset(dropWrongCharset(body, contentType)):
-		g.add("charset", "%s, as Content-Type says", findCharset(contentType))
-		return g.convertNamed(body, findCharset(contentType))
-	case utf8.Valid(doc):
-		g.add("charset", "utf-8")
-		return doc, nil
-	case !bytes.ContainsFunc(doc, provesUTF8):
-		return g.convertUnnamed(doc)
-	}
-	return doc, fmt.Errorf(`line %d is not UTF-8; set charset to the file's encoding, such as "shift_jis", or to "utf-8" to replace invalid bytes`, findInvalidLine(doc))
-}
-
-var xmlEncoding = regexp.MustCompile(`^\s*<\?xml\s[^>]*?encoding\s*=\s*["']([^"']+)`)
-
-// decodeXML converts a document to UTF-8. Contrary to RFC 7303, its declaration has precedence over the content type,
-// whose charset is often just the web server's default. Invalid UTF-8 is left for the parser to report.
-func (c charsetField) decodeXML(body []byte, contentType string, g *guesses) ([]byte, error) {
-	if c != "" {
-		return c.convertBody(body, g)
-	}
-	if doc, marked := bytes.CutPrefix(body, []byte(byteOrderMark)); marked {
-		return doc, nil
-	}
-	if label := detectUTF16(body); label != "" {
-		return convertCharset(body, label)
-	}
-	_, label := charset.Lookup(findCharset(contentType))
-	labels := []string{label}
-	if match := xmlEncoding.FindSubmatch(body); match != nil {
-		labels = append(labels, string(match[1]))
-	}
-	saysUTF8, other := false, ""
-	for _, label := range labels {
-		if _, name := charset.Lookup(label); strings.HasPrefix(name, "utf-") { // .NET declares UTF-16 and sends UTF-8
-			saysUTF8 = true
-		} else if label != "" {
-			other = label
-		}
-	}
-	hasUTF8 := bytes.ContainsFunc(body, isMultibyte)
-	switch valid := utf8.Valid(body); {
-	case saysUTF8 && hasUTF8 && valid:
-	case other != "":
-		g.add("charset", "%.50s, as the response says", other)
-		return convertCharset(body, other)
-	case !saysUTF8 && !hasUTF8 && !valid:
-		return g.convertUnnamed(body)
-	}
-	return body, nil
+// isUTF16 reports whether label is one of the names of UTF-16, such as "utf-16be" or "ucs-2".
+func isUTF16(label string) bool {
+	found, _ := htmlindex.Get(label)
+	name, _ := htmlindex.Name(found)
+	return strings.HasPrefix(name, "utf-16")
 }

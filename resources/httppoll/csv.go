@@ -2,7 +2,6 @@ package httppoll
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -39,10 +38,9 @@ func (c *csvSpec) check(format string) error {
 	)
 }
 
-// readTable validates the CSV in a response, and finds its rows. It adds what it has guessed to g.
-func (s *spec) readTable(body []byte, contentType string, g *guesses) (*table, error) {
-	doc, err := s.Charset.decodeCSV(body, contentType, g)
-	if err = cmp.Or(rejectOtherFormats(doc, s.Charset != ""), err); err != nil {
+// readTable validates the CSV in doc, which is UTF-8, and finds its rows. It adds what it has guessed to g.
+func (s *spec) readTable(doc []byte, contentType string, g *guesses) (*table, error) {
+	if err := rejectOtherFormats(doc, s.Charset != ""); err != nil {
 		return nil, err
 	}
 	file, err := s.CSV.openFile(doc, int(s.MaxBody), g)
@@ -128,7 +126,7 @@ func rejectOtherFormats(doc []byte, isText bool) error {
 	firstLine, _, _ := bytes.Cut(doc, []byte("\n"))
 	switch {
 	case !isText && bytes.IndexByte(doc, 0) >= 0:
-		return errors.New("the body has a NUL, so it seems to be binary, such as a workbook or an archive; if it is text, set charset")
+		return errors.New("the body has a NUL, so it seems to be binary, such as a workbook or an archive; if it is text, " + adviceCharset)
 	case markupStart.Match(doc):
 		return fmt.Errorf("the body is HTML or XML, such as an error or login page, not a table%s", quoteBody(doc))
 	case len(doc) > 0 && (doc[0] == '{' || doc[0] == '[') && (scan.Valid(doc) || scan.Valid(firstLine)):

@@ -2,10 +2,14 @@ package httppoll
 
 import (
 	"bytes"
+	"cmp"
+	"crypto/sha256"
 	"encoding/binary"
 	"encoding/csv"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net/http"
 	"reflect"
 	"strings"
 	"testing"
@@ -13,6 +17,8 @@ import (
 
 	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/lazy"
+	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 const twoRows = `[{"n":"é","id":"01"},{"n":"b","id":"2"}]`
@@ -21,9 +27,9 @@ const twoRows = `[{"n":"é","id":"01"},{"n":"b","id":"2"}]`
 var csvCases = [][2]string{
 	{"n,id\né,01\nb,2", twoRows},
 	{"\ufeffn;id\r\n\r\né;01\r\n;\r\nb;2\r\n", twoRows},
-	{"n\tid\r\xe9\t01\rb\t2\r", twoRows},
+	{"n\tid\ré\t01\rb\t2\r", twoRows},
 	{encodeUTF16(binary.LittleEndian, "\ufeffn\tid\r\né\t01\r\nb\t2"), twoRows},
-	{encodeUTF16(binary.BigEndian, "n|id\né|01\nb|2"), twoRows},
+	{encodeUTF16(binary.BigEndian, "\ufeffn|id\né|01\nb|2"), twoRows},
 	{"sep=:\r\nn:id\r\né:01\r\nb:2", twoRows},
 	{"n, id\né, \"01\"\nb, 2", twoRows},
 	{"Sales, March\nn;id\né;01\nb;2", twoRows},
@@ -50,6 +56,7 @@ var csvCases = [][2]string{
 	{"0,1,2\nx,y,z", `[{"0":"x","1":"y","2":"z"}]`},
 	{"1,2,3\n4,5,6", "line 1: expected a header"},
 	{"x,4,5,6,9\ny,1,1,1,1", `"9" looks like a value`},
+	{encodeUTF16(binary.LittleEndian, "Код;n\n1;2"), "set charset"},
 	{"n,id\n", `[]`},
 	{"", `[]`},
 	{"a,b\n1,2\n3", "line 3: the header in line 1 has 2 columns, but this row has 1"},
@@ -64,10 +71,10 @@ var csvCases = [][2]string{
 	{"tags\nx\na;b;c;d", "line 1 or line 3"},
 	{"By,me,\na,b,c\n1,2,3", "line 1 or line 2"},
 	{"Sales, March\n\nn,id\na,1", "line 1 or line 3"},
-	{"n\né\n\xe9", "line 3 is not UTF-8"},
+	{"n\né\n\xe9", "line 3 of the body is not valid"},
 	{"<!DOCTYPE html>\n<p>a,b", "HTML"},
 	{`{"error":"busy"}`, "JSON"},
-	{"PK\x03\x04\x14\x00", "binary"},
+	{"PK\x03\x04\x14\x00\xe9", "binary"},
 	{"Daily limit exceeded", "Daily limit"},
 	{strings.Repeat("n", 20_000) + strings.Repeat("\nx", 1200), "raise max_body"},
 	{"a,b\n" + strings.Repeat("1,", 600_000), "more than 524288 entries"},
@@ -79,10 +86,11 @@ func convertCSV(body []byte, contentType, fields string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	table, err := s.readTable(body, contentType, new(guesses))
-	if err != nil {
-		return nil, err
+	p, err := s.parsePage(&polling.Answer{Header: http.Header{"Content-Type": {contentType}}, Body: body}, [sha256.Size]byte{}, new(paging.Pager))
+	if err != nil || p.table == nil {
+		return nil, cmp.Or(err, errors.New("the body is blank"))
 	}
+	table := p.table
 	encoded := table.encodeRows()
 	if parsed := lazy.OpenAll(table.rows); !reflect.DeepEqual(parsed, expr.ParseData(encoded)) {
 		panic(fmt.Sprintf("expressions see %v; want %s, which the sink gets", parsed, encoded))
@@ -96,8 +104,7 @@ func TestCSVFields(t *testing.T) {
 		{`"charset": "windows-1250"`, "n;p\n1;Dvo\xf8\xe1k", `[{"n":"1","p":"Dvořák"}]`},
 		{`"charset": "Shift_JIS"`, "n,p\n1,\x93\x8c\x8b\x9e", `[{"n":"1","p":"東京"}]`},
 		{`"charset": "cp850"`, "n,p\n1,\x82", `[{"n":"1","p":"é"}]`},
-		{`"charset": "windows-1250"`, "\ufeffn,id\né,01\nb,2", twoRows},
-		{`"charset": "utf-8"`, "n,p\né,\xe9", "[{\"n\":\"é\",\"p\":\"\ufffd\"}]"},
+		{`"charset": "windows-1250"`, "\ufeffn,id\n\xe9,01\nb,2", twoRows},
 		{`"charset": "utf-8"`, "n,p\na\x00,1", `[{"n":"a\u0000","p":"1"}]`},
 		{`"charset": "ansi"`, "", `charset is "ansi", which is unknown`},
 		{`"csv": {"delimiter": ";"}`, "a,b;c\n1,2;3", `[{"a,b":"1,2","c":"3"}]`},
@@ -117,7 +124,7 @@ func TestCSVFields(t *testing.T) {
 		{`"csv": {"columns": ["n"]}`, "a", `[{"n":"a"}]`},
 		{`"csv": {"columns": ["n", "n"]}`, "", "csv.columns must have different names"},
 	} {
-		got, err := convertCSV([]byte(c.body), "text/plain; charset=iso-8859-1", ", "+c.fields)
+		got, err := convertCSV([]byte(c.body), "text/plain", ", "+c.fields)
 		if string(got) != c.want && (err == nil || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s on %q: got %s, %v; want %s", c.fields, c.body, got, err, c.want)
 		}
@@ -157,7 +164,7 @@ func TestCSVMessages(t *testing.T) {
 		s := serve(t, nil)
 		h := rig.startPoller(id, s.spec(t, `, "format": "csv", `+c.fields))
 		var got []string
-		for _, body := range []string{"n,id\né,1", "n;id\r\n\xe9;1", "<html>", "n,id\né,2"} {
+		for _, body := range []string{"n,id\né,1", "n;id\r\né;1", "<html>", "n,id\né,2"} {
 			s.setHandler(respondWith(body))
 			got = append(got, rig.pollData(h)...)
 		}
@@ -207,7 +214,7 @@ func TestCSVLookAlikes(t *testing.T) {
 		"Unauthorized": "not a table",
 		"Rate limit exceeded.\nPlease try again later.": "not a table",
 		"Order no.\n7":                                       `[{"Order no.":"7"}]`,
-		"name;n\nNESCAF\xc9\xae;\x84Fu\xdf\x93":              `[{"name":"NESCAFÉ®","n":"„Fuß“"}]`,
+		"name;n\nNESCAFÉ®;„Fuß“":                             `[{"name":"NESCAFÉ®","n":"„Fuß“"}]`,
 		"a,01/2026,0-14,65+,00:00\nx,1,2,3,4":                `[{"a":"x","01/2026":"1","0-14":"2","65+":"3","00:00":"4"}]`,
 		"####\n# Feed, updated daily\n####\nid,url,t\n1,u,x": `[{"id":"1","url":"u","t":"x"}]`,
 		"Staff list\nname;team\nAnn;ops":                     `[{"name":"Ann","team":"ops"}]`,

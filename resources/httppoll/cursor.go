@@ -56,7 +56,7 @@ func (s *spec) checkCursor(a *polling.Answer, event string, err error) error {
 	if s.Cursor.InvalidWhen.Empty() || a == nil || a.Unchanged || a.Streamed {
 		return err
 	}
-	p := s.newPage(a)
+	p, _ := s.newPage(a) // an error response need not be valid text
 	values := responseEnv{Status: a.Status, Headers: p.Headers, Event: event}
 	if s.Cursor.InvalidWhen.Uses("data") {
 		var malformed error

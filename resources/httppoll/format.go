@@ -2,7 +2,6 @@ package httppoll
 
 import (
 	"fmt"
-	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/resources/internal/expr"
@@ -21,12 +20,12 @@ const (
 // parseBody returns the body of a page as a value for expressions. The rows of a table, and the objects and lists of any
 // large body, are of the type lazy.Value.
 func (s *spec) parseBody(p *page) (data any, err error) {
-	raw, contentType := p.body, p.source.Header.Get("Content-Type")
+	raw := p.body
 	switch s.Format {
 	case formatXML:
-		return s.parseXML(p.source.Body, contentType, &p.guesses)
+		return readXML(raw, xmlRules{group: groupByNamespace, ignored: s.listIgnoredElements(), maxBody: int(s.MaxBody)})
 	case formatCSV:
-		p.table, err = s.readTable(p.source.Body, contentType, &p.guesses)
+		p.table, err = s.readTable(raw, p.source.Header.Get("Content-Type"), &p.guesses)
 		if err != nil {
 			return nil, fmt.Errorf("read CSV: %w", err)
 		}
@@ -47,18 +46,6 @@ func (s *spec) parseJSON(raw []byte) (any, error) {
 		return scan.ParseExact(raw)
 	}
 	return lazy.ParseJSON(raw, int(s.MaxBody))
-}
-
-func (s *spec) parseXML(body []byte, contentType string, g *guesses) (any, error) {
-	doc, err := s.Charset.decodeXML(body, dropWrongCharset(body, contentType), g)
-	if err != nil {
-		return nil, err
-	}
-	data, err := readXML(doc, xmlRules{group: groupByNamespace, ignored: s.listIgnoredElements(), maxBody: int(s.MaxBody)})
-	if err != nil && !utf8.Valid(doc) {
-		err = fmt.Errorf("%w; the body is not UTF-8, so set charset", err)
-	}
-	return data, err
 }
 
 // parseAnyBody returns the data of a body that is not in the spec's format, such as an error: JSON, or else text.

@@ -115,8 +115,7 @@ type poller struct {
 
 	onePageAtATime bool // a poll was throttled after a single page, and none has read two since
 
-	hasLoggedGuess bool
-	nameWarning    error // see warnOfUnnamedEvent
+	nameWarning error // see warnOfUnnamedEvent
 }
 
 // newPoller decodes the claim's spec, loads the stored state and opens the sink.

@@ -2,6 +2,7 @@ package httppoll
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 
 	"golang.org/x/net/html/charset"
@@ -13,8 +14,15 @@ import (
 // Earlier releases read some bodies differently, and so stored other ids and hashes for them. To deliver nothing again,
 // a poll also reads a page by their rules while the stored state has something of theirs.
 //
-// Up to 0.3, releases believed the charset of the content type, and read XML as with xmlRules.legacy. Their state is
-// recognised by a record without OwnFrom and Reading.
+// Up to 0.3, releases read XML as with xmlRules.legacy. Their state is recognised by a record without OwnFrom and
+// Reading. Up to 0.7, releases chose a charset by rules of their own; see listLegacyTexts.
+
+// The releases by whose rules rereadPage reads.
+const (
+	release02 = iota // and earlier ones, which stored no hashVersion
+	release03
+	release07 // from 0.4
+)
 
 // hashVersion is the version of the rules by which ids and hashes are made. A record without it was written by a
 // release that ignored XML namespaces, guessed encodings as for HTML, and hashed all bodies as JSON or as bytes. The
@@ -49,60 +57,61 @@ func (s *spec) legacySpec() *spec {
 	return &legacy
 }
 
-// rereadPage returns p as release 0.3 read it, or as its predecessors did if unversioned is set. It returns nil
-// if they could not read p, or certainly read it as today.
-func (s *spec) rereadPage(p *page, unversioned bool) *page {
-	body, contentType := p.source.Body, p.source.Header.Get("Content-Type")
-	old := &page{pageEnv: p.pageEnv, source: p.source, sum: p.sum}
-	var err error
-	switch {
-	case s.Format == formatXML:
-		old.Data, err = s.readLegacyXML(body, contentType, unversioned)
-	case s.Format == formatCSV, dropWrongCharset(body, contentType) == contentType:
-		return nil
-	default:
-		old.body = decodeText(body, contentType)
-		old.Data, err = s.parseBody(old)
+// listLegacyTexts returns the different texts that a release may have read in p, today's first. Up to 0.7, UTF-8 and an
+// XML declaration could overrule the content type, and a byte order mark the spec. Up to 0.3, a browser's choice could.
+func (s *spec) listLegacyTexts(p *page, release int) [][]byte {
+	marked, body := cutMark(p.source.Body)
+	labels := []string{"utf-8", cmp.Or(marked, s.declaredCharset(body))}
+	if release < release07 {
+		_, label, _ := charset.DetermineEncoding(p.source.Body, p.source.Header.Get("Content-Type"))
+		labels = append(labels, label)
 	}
-	if err != nil && s.Format != formatJSON { // the default format accepts any body
-		return nil
-	}
-	return old
-}
-
-// readLegacyXML parses a document for rereadPage.
-func (s *spec) readLegacyXML(body []byte, contentType string, unversioned bool) (any, error) {
-	rules := xmlRules{group: groupByNamespace, legacy: true, maxBody: int(s.MaxBody)}
-	doc, err := s.Charset.decodeXML(body, contentType, new(guesses))
-	if unversioned {
-		rules.group = groupByLocalName
-		doc, err = s.Charset.decodeXML(body, "", new(guesses))
-		if !bytes.Contains(body[:min(len(body), 100)], []byte("encoding=")) {
-			_, label, _ := charset.DetermineEncoding(body, contentType)
-			doc, err = convertCharset(body, label)
+	texts := [][]byte{p.body}
+	for _, label := range labels {
+		text, _ := convertCharset(body, label) // those releases accepted invalid bytes
+		if !slices.ContainsFunc(texts, func(other []byte) bool { return bytes.Equal(other, text) }) {
+			texts = append(texts, text)
 		}
 	}
-	if err != nil {
-		return nil, err
+	return texts
+}
+
+// rereadPage returns each way in which a release may have read p, other than today's.
+func (s *spec) rereadPage(p *page, release int) (pages []*page) {
+	for i, text := range s.listLegacyTexts(p, release) {
+		old := &page{pageEnv: p.pageEnv, source: p.source, sum: p.sum, body: text}
+		var err error
+		switch {
+		case s.Format == formatXML && release == release02:
+			old.Data, err = readXML(text, xmlRules{group: groupByLocalName, legacy: true, maxBody: int(s.MaxBody)})
+		case s.Format == formatXML && release == release03:
+			old.Data, err = readXML(text, xmlRules{group: groupByNamespace, legacy: true, maxBody: int(s.MaxBody)})
+		case i == 0:
+			continue
+		default:
+			old.Data, err = s.parseBody(old)
+		}
+		if err == nil || s.Format == formatJSON { // the default format accepts any body
+			pages = append(pages, old)
+		}
 	}
-	return readXML(doc, rules)
+	return pages
 }
 
 // hasLegacyContent reports whether an earlier release wrote the record, and would find no change in p.
 func (d *delivery) hasLegacyContent(p *page) bool {
-	if d.record.Reading != "" || d.record.Print == "" {
+	s, release := d.spec, release03
+	switch {
+	case d.record.Print == "", d.record.Reading != "" && d.record.Hashes >= countingVersion:
 		return false
+	case d.record.Reading != "":
+		release = release07
+	case d.record.Hashes < hashVersion:
+		s, release = s.legacySpec(), release02
 	}
-	s, unversioned := d.spec, d.record.Hashes < hashVersion
-	if unversioned {
-		s = s.legacySpec()
-	}
-	return slices.ContainsFunc([]*page{p, s.rereadPage(p, unversioned)}, func(old *page) bool {
-		if old == nil {
-			return false
-		}
+	return slices.ContainsFunc(append(s.rereadPage(p, release), p), func(old *page) bool {
 		raw, content, err := s.hashBody(old)
-		return err == nil && (d.record.Content == content || unversioned && d.record.Print == raw)
+		return err == nil && (cmp.Or(d.record.Reading, d.record.Content) == content || release == release02 && d.record.Print == raw)
 	})
 }
 
@@ -112,21 +121,26 @@ type legacyItem struct{ id, hash string }
 // listLegacyItems returns the items of p by each of the earlier rules that the dedupe window may have keys of. It omits
 // rules by which the page has another number of items.
 func (d *delivery) listLegacyItems(p *page) (lists [][]legacyItem) {
-	if segments := d.store.window.segments; len(segments) == 0 || segments[0].number >= d.record.OwnFrom {
-		return nil
+	add := func(release int, s *spec) {
+		for _, old := range d.spec.rereadPage(p, release) {
+			lists = append(lists, d.identifyLegacyItems(old, s))
+		}
 	}
-	lists = append(lists, d.identifyLegacyItems(d.spec.rereadPage(p, false), d.spec))
-	if d.record.Hashes < hashVersion {
-		lists = append(lists, d.identifyLegacyItems(d.spec.rereadPage(p, true), d.spec.legacySpec()))
+	segments := d.store.window.segments
+	if len(segments) > 0 && d.record.Hashes < countingVersion && d.watermark == nil {
+		add(release07, d.spec)
+	}
+	if len(segments) > 0 && segments[0].number < d.record.OwnFrom {
+		add(release03, d.spec)
+		if d.record.Hashes < hashVersion {
+			add(release02, d.spec.legacySpec())
+		}
 	}
 	return slices.DeleteFunc(lists, func(items []legacyItem) bool { return len(items) != len(p.Items) })
 }
 
 // identifyLegacyItems returns the items of a result of rereadPage, identified by the rules of s, or nil if that fails.
 func (d *delivery) identifyLegacyItems(old *page, s *spec) (items []legacyItem) {
-	if old == nil {
-		return nil
-	}
 	var err error
 	if old.Items, err = d.spec.listItems(old); err != nil {
 		return nil

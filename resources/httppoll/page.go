@@ -6,8 +6,8 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
@@ -63,7 +63,7 @@ func (e itemEnv) WithID(id string) itemEnv {
 // page is one parsed response, or one event of a stream.
 type page struct {
 	pageEnv
-	body  []byte
+	body  []byte            // in UTF-8, unless it is a file; see passesBytes
 	blank bool              // the body is empty or null, which some servers use for "nothing new"
 	sum   [sha256.Size]byte // hash of the raw body
 
@@ -83,27 +83,40 @@ type page struct {
 	lacksList bool // "items" has found null, a scalar or {}
 }
 
-// newPage returns the page of a response, not yet parsed.
-func (s *spec) newPage(a *polling.Answer) *page {
-	p := &page{source: a, body: decodeText(a.Body, "")}
-	if s.Format == formatJSON || s.Format == formatLines { // the others have rules of their own
-		p.body = s.Charset.decodeJSON(a.Body, a.Header.Get("Content-Type"), &p.guesses)
+// newPage returns the page of a response, not yet parsed. It returns a page also with the error of decodeBody.
+func (s *spec) newPage(a *polling.Answer) (p *page, err error) {
+	p = &page{source: a}
+	contentType := a.Header.Get("Content-Type")
+	p.body, err = s.decodeBody(a.Body, contentType)
+	if err != nil && s.passesBytes(contentType) {
+		p.body, err = a.Body, nil
 	}
 	p.Status, p.Headers = a.Status, a.Headers()
 	inside := bytes.TrimSpace(p.body)
 	p.blank = len(inside) == 0 || string(inside) == "null"
-	return p
+	if p.blank {
+		err = nil // a 204 may name any charset
+	}
+	return p, err
+}
+
+// passesBytes reports whether a body that is not valid text goes to the sink unchanged, as a PDF must. That is so if the
+// spec doesn't read it as text, and its content type is neither JSON nor text with a charset.
+func (s *spec) passesBytes(contentType string) bool {
+	contentType = strings.ToLower(contentType)
+	isText := strings.Contains(contentType, "json") || strings.HasPrefix(contentType, "text/") && strings.Contains(contentType, "charset=")
+	return !isText && s.Format == formatJSON && s.Charset == "" && !s.listsItems() && s.Items.Empty() && !s.Filter.Uses("data") && !s.Transform.Uses("data")
 }
 
 // parsePage parses the response for the current page of w, whose body has the hash sum. It fails if the body is
 // malformed, or reports an error.
 func (s *spec) parsePage(a *polling.Answer, sum [sha256.Size]byte, w *paging.Pager) (*page, error) {
-	p := s.newPage(a)
+	p, invalid := s.newPage(a)
 	p.sum, p.Page, p.Cursor = sum, w.Number, w.Cursor
 	p.Time, p.PollTime = w.StartedAt(), w.StartedAt()
 	p.overlaps = s.Pagination.Type == paging.ByToken && s.Pagination.Next.Uses("items") || w.IsRepeat(sum) // such a token may be inclusive
 	if !s.needsParsedBody() && s.Format == formatJSON {
-		return p, nil
+		return p, invalid
 	}
 	var err error
 	p.Data, err = s.parseBody(p)
@@ -113,10 +126,12 @@ func (s *spec) parsePage(a *polling.Answer, sum [sha256.Size]byte, w *paging.Pag
 		p.Data = s.parseAnyBody(p.body)
 	}
 	switch listed := s.listsItems() || !s.Items.Empty(); {
+	case invalid != nil && s.Format == formatCSV: // a workbook is invalid too, and no charset helps
+		err = cmp.Or(rejectOtherFormats(p.body, s.Charset != ""), invalid)
+	case invalid != nil:
+		err = invalid
 	case p.blank, !listed && s.Format == formatJSON: // the default format accepts any body
 		err = nil
-	case s.Format != formatXML && s.Format != formatCSV && !utf8.Valid(p.body):
-		err = errors.New("read JSON: the body is not UTF-8; set charset")
 	case listed && err == nil:
 		p.Items, err = s.listItems(p)
 		if err != nil {

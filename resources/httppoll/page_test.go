@@ -1,7 +1,6 @@
 package httppoll
 
 import (
-	"encoding/binary"
 	"fmt"
 	"io"
 	"net/http"
@@ -28,7 +27,7 @@ func TestFormats(t *testing.T) {
 		"XML without items": {`<rss><channel/></rss>`, `"format": "xml", "items": "data.rss.channel?.item"`, ``},
 		"Latin-1":           {"<?xml version=\"1.0\" encoding=\"ISO-8859-1\"?><l><i>caf\xe9</i></l>", `"format": "xml", "items": "data.l.i", "id": "data"`, `café="café"`},
 	} {
-		s := serve(t, respondWith(c.body))
+		s := serve(t, respondAs("text/plain", c.body))
 		h := rig.startPoller(name, s.spec(t, `, "emit": "items", `+c.fields))
 		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
@@ -36,34 +35,6 @@ func TestFormats(t *testing.T) {
 		if got := strings.Join(rig.takeOutput(), " "); got != c.want {
 			t.Errorf("%s: %s; want %s (%v)", name, got, c.want, rig.state(name))
 		}
-	}
-}
-
-// A body is decoded with the charset of its content type, unless it is UTF-8.
-func TestCharset(t *testing.T) {
-	rig := newRig(t)
-	for i, c := range []struct{ format, charset, body, want string }{
-		{"json", "ISO-8859-1", "[\"caf\xe9\"]", `"café"`},
-		{"json", "ISO-8859-1", `["café"]`, `"café"`},
-		{"jsonl", "us-ascii", `"café"`, `"café"`},
-		{"json", "utf-16", `["café"]`, `"café"`},
-		{"json", "utf-16le", encodeUTF16(binary.LittleEndian, `["a"]`), `"a"`},
-		{"json", "iso-2022-jp", "[\"\x1b$B$$\x1b(B\"]", `"い"`},
-		{"csv", "ISO-8859-1", "n\né", `{"n":"é"}`},
-		{"csv", "windows-1251", "n\n\xe9", `{"n":"й"}`},
-	} {
-		s := serve(t, respondInCharset(c.charset, c.body))
-		h := rig.startPoller(fmt.Sprint("case", i), s.spec(t, `, "emit": "items", "format": "`+c.format+`"`))
-		if got := strings.Join(rig.pollData(h), " "); got != c.want {
-			t.Errorf("%q in %s: got %s; want %s", c.body, c.charset, got, c.want)
-		}
-	}
-}
-
-func respondInCharset(charset, body string) http.HandlerFunc {
-	return func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "text/plain; charset="+charset)
-		fmt.Fprint(w, body)
 	}
 }
 

@@ -138,7 +138,9 @@ func (r *round) fetchPage(w *paging.Pager) (*page, error) {
 		return nil, nil
 	}
 	p, err := r.spec.parsePage(a, sum, w)
-	r.poller.reportGuesses(p.guesses)
+	for _, guess := range p.guesses {
+		r.poller.feed.Sample().Add(guess)
+	}
 	if err != nil {
 		w.Token.Suspect(r.poller.ctx) // the body may say that the session has ended
 	} else if r.spec.Emit == emitItems {

@@ -1,6 +1,7 @@
 package httppoll
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -153,7 +154,7 @@ func (r *round) queueChange(p *page) error {
 		r.poller.lastBody = hashedBody{} // the next poll must say so again
 	}
 	// The content of a body that is not parsed is its raw hash. An earlier release may have parsed the same bytes.
-	same := cmp.Or(r.record.Reading, r.record.Content) == content || r.record.Print == content || r.out.hasLegacyContent(p)
+	same := r.record.Reading == content || r.record.Content == content || r.record.Print == content || r.out.hasLegacyContent(p)
 	r.record.Reading = content
 	if same {
 		return nil
@@ -173,6 +174,8 @@ func (r *round) queueBody(p *page, hash, id string) {
 	r.out.store.leftovers.reportGapBefore(hashKey(hash), r.out.feed) // a generated id depends on the position
 	if p.table != nil && r.spec.Transform.Empty() {
 		p.body = p.table.encodeRows()
+	} else if r.spec.Format == formatXML { // in the charset that its declaration names
+		p.body = bytes.TrimPrefix(p.source.Body, []byte(byteOrderMark))
 	}
 	message := pipeline.Item{ID: cmp.Or(id, r.out.feed.GenerateID()), Type: typeBody, Data: p.body, IsChange: id != ""}
 	r.out.queueMessage(p, p.Data, message, hashKey(hash), false)

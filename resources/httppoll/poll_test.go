@@ -93,7 +93,7 @@ var itemCases = map[string]struct {
 	"no list at all":  {byID, []string{`{"other": 1}`}, []string{""}, control.StateBackingOff, "found null"},
 	"no JSON":         {byID, []string{`<html>`}, []string{""}, control.StateBackingOff, "read JSON"},
 	"half of it":      {byID, []string{`{"list": [{"id": 1}`}, []string{""}, control.StateBackingOff, "read JSON: unexpected"},
-	"another charset": {byID, []string{"{\"list\": [{\"id\": \"gr\xfcn\"}]}"}, []string{""}, control.StateBackingOff, "not UTF-8"},
+	"another charset": {byID, []string{"{\"list\": [{\"id\": \"gr\xfcn\"}]}"}, []string{""}, control.StateBackingOff, "set charset"},
 }
 
 // Each item is delivered once, identified by its id or its content, regardless of the other items and their order. A
@@ -159,7 +159,7 @@ func TestChanged(t *testing.T) {
 		{tagged("two"), "two"},
 		{status(502), ""},
 		{tagged("one"), "one"},
-		{respondWith("\xff\xfe"), "//4="},
+		{respondWith("\xff\x00"), "/wA="},
 		{respondWith(""), ""},
 	} {
 		s.setHandler(step.answer)

@@ -3,6 +3,7 @@ package httppoll
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -40,7 +41,7 @@ type spec struct {
 	// query parameters to add to the URL
 	Query   map[string]paging.Template `json:"query"`
 	Format  string                     `json:"format" oneof:"json jsonl xml csv"` // how the body is parsed
-	Charset charsetField               `json:"charset"`
+	Charset string                     `json:"charset"`
 	CSV     csvSpec                    `json:"csv"`
 	// finds an error in a response with a success status
 	Error   expr.Expression[pageEnv, any] `json:"error"`
@@ -132,7 +133,8 @@ func (s *spec) check() error {
 	return errors.Join(
 		s.Sink.Check(),
 		s.Control.Check(),
-		s.Charset.check(),
+		specs.WrongIf(s.Charset != "" && findEncoding(s.Charset) == nil, "charset",
+			fmt.Sprintf(`is %.50q, which is unknown; write a name such as "windows-1250", "shift_jis" or "utf-8"`, s.Charset)),
 		s.CSV.check(s.Format),
 		specs.WrongIf(s.SkipExisting && s.Emit == emitAlways && (s.Cursor.Extract.Empty() || pages != paging.None), "skip_existing",
 			`is given, but emit "always" cannot distinguish new data without a cursor, or with pagination; set emit to "items"`),

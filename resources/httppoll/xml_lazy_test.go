@@ -20,8 +20,8 @@ func FuzzLargeXML(f *testing.F) {
 	padding := "<!--" + strings.Repeat(" ", lazy.MinSize) + "-->"
 	f.Fuzz(func(t *testing.T, content string) {
 		const start, end = `<r xmlns="x" xmlns:a="x" xmlns:b="y"><first n="1"/>`, `<last n="1"/></r>`
-		want, wantErr := parseXML(start+content+end, "")
-		got, err := parseXML(start+padding+content+end, "")
+		want, wantErr := parseXML(start + content + end)
+		got, err := parseXML(start + padding + content + end)
 		if (err == nil) != (wantErr == nil) || !reflect.DeepEqual(lazy.OpenAll(got), lazy.OpenAll(want)) {
 			t.Errorf("%q: got %v, %v; want %v, %v", content, lazy.OpenAll(got), err, want, wantErr)
 		}

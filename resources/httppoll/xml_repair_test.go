@@ -24,7 +24,7 @@ var xmlTexts = [][2]string{
 
 func TestXMLText(t *testing.T) {
 	for _, c := range xmlTexts {
-		value, err := parseXML(c[0], "")
+		value, err := parseXML(c[0])
 		if err != nil {
 			t.Fatalf("%q: %v", c[0], err)
 		}
@@ -42,7 +42,7 @@ func TestEntityLimits(t *testing.T) {
 		fmt.Fprintf(&laughs, `<!ENTITY e%d "%s">`, i, strings.Repeat(fmt.Sprintf("&e%d;", i+1), 10))
 	}
 	for last, want := range map[string]string{"ha": "more than 1 MiB", "": "more than 1 MiB", "&e0;": "contains itself"} {
-		_, err := parseXML(fmt.Sprintf(`<!DOCTYPE r [%s<!ENTITY e7 "%s">]><r a="&e0;"/>`, &laughs, last), "")
+		_, err := parseXML(fmt.Sprintf(`<!DOCTYPE r [%s<!ENTITY e7 "%s">]><r a="&e0;"/>`, &laughs, last))
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%q: got %v; want %s", last, err, want)
 		}

@@ -2,60 +2,18 @@ package httppoll
 
 import (
 	"bytes"
-	"encoding/binary"
 	"encoding/xml"
 	"fmt"
 	"net/http"
-	"reflect"
 	"strings"
 	"testing"
-	"unicode/utf16"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/control"
 )
 
-func parseXML(body, label string) (any, error) {
-	doc, err := charsetField("").decodeXML([]byte(body), dropWrongCharset([]byte(body), "text/xml; charset="+label), new(guesses))
-	if err != nil {
-		return nil, err
-	}
-	return readXML(doc, xmlRules{group: groupByNamespace})
-}
-
-func encodeUTF16(order binary.ByteOrder, text string) string {
-	encoded, _ := binary.Append(nil, order, utf16.Encode([]rune(text)))
-	return string(encoded)
-}
-
-func TestXMLEncodings(t *testing.T) {
-	const doc, latin = "<a>é</a>", "<a>\xe9</a>"
-	declare := func(label string) string { return `<?xml version="1.0" encoding = '` + label + `'?>` }
-	for i, c := range []struct{ body, label, want string }{
-		{strings.Repeat(" ", 2000) + doc, "", "é"},
-		{byteOrderMark + declare("latin1") + doc, "latin1", "é"},
-		{encodeUTF16(binary.LittleEndian, byteOrderMark+declare("UTF-16")+doc), "utf-8", "é"},
-		{encodeUTF16(binary.BigEndian, byteOrderMark+doc), "utf-16", "é"},
-		{encodeUTF16(binary.BigEndian, doc), "", "é"},
-		{encodeUTF16(binary.LittleEndian, doc), "", "é"},
-		{declare("utf-16") + doc, "", "é"},
-		{declare("utf-8") + doc, "latin1", "é"},
-		{declare("utf-8") + latin, "latin1", "é"},
-		{declare("latin1") + doc, "utf-8", "é"},
-		{declare("latin1") + latin, "utf-8", "é"},
-		{declare("windows-1251") + latin, "latin1", "й"},
-		{latin, "windows-1251", "й"},
-		{doc, "latin1", "é"},
-		{latin, "", "é"},
-		{latin, "utf-8", ""},
-		{"<a>é\xe9</a>", "", ""},
-		{declare("unknown") + doc, "", ""},
-	} {
-		got, err := parseXML(c.body, c.label)
-		if (err != nil) != (c.want == "") || err == nil && !reflect.DeepEqual(got, map[string]any{"a": c.want}) {
-			t.Errorf("case %d: %v, %v; want %q", i, got, err, c.want)
-		}
-	}
+func parseXML(body string) (any, error) {
+	return readXML([]byte(body), xmlRules{group: groupByNamespace})
 }
 
 // xmlCases are documents with the JSON of their root element, or "" if they are malformed.
@@ -80,7 +38,7 @@ var xmlCases = map[string]string{
 
 func TestXMLStructure(t *testing.T) {
 	for doc, want := range xmlCases {
-		value, err := parseXML(doc, "")
+		value, err := parseXML(doc)
 		got, _ := scan.EncodeJSON(value)
 		if (err != nil) != (want == "") || err == nil && string(got) != `{"r":`+want+`}` {
 			t.Errorf("%s: %s, %v; want %s", doc, got, err, want)
@@ -93,9 +51,7 @@ func FuzzXML(f *testing.F) {
 	for doc := range xmlCases {
 		f.Add([]byte(doc))
 	}
-	f.Add([]byte(encodeUTF16(binary.BigEndian, "<a/>")))
-	f.Fuzz(func(t *testing.T, body []byte) {
-		doc, _ := charsetField("").decodeXML(body, "", new(guesses))
+	f.Fuzz(func(t *testing.T, doc []byte) {
 		value, err := readXML(doc, xmlRules{group: groupByNamespace})
 		if doc, _ = repairXML(doc, false); err != nil || bytes.Contains(doc, []byte("script")) {
 			return

@@ -12,7 +12,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "An upgrade delivers no item again whose text is now read differently.", broken: "the ids of earlier releases are ignored",
-		edits: []edit{{"resources/httppoll/legacy.go", "segments[0].number >= d.record.OwnFrom", "segments[0].number > 0"}},
+		edits: []edit{{"resources/httppoll/legacy.go", "segments[0].number < d.record.OwnFrom", "segments[0].number == 0"}},
 		in:    "resources/httppoll", test: "TestUpgradeDeliversNothingAgain", output: `poll 1 delivered`,
 	},
 	{
