@@ -228,6 +228,7 @@ func TestRSS(t *testing.T) {
 		}
 		mu.Lock()
 		defer mu.Unlock()
+		w.Header().Set("Content-Type", "application/rss+xml") // net/http would name UTF-8
 		_, _ = io.WriteString(w, `<?xml version="1.0" encoding="ISO-8859-1"?><rss version="2.0"><channel><title>Blog</title>`)
 		for n := range items {
 			fmt.Fprintf(w, `<item><title>Caf%s %d</title><link>https://blog.example.com/%d</link><guid isPermaLink="false">post-%d</guid></item>`, "\xe9", n, n, n)
