@@ -24,7 +24,7 @@ var (
 )
 
 // exerciseAll updates the metrics with known and unknown label values.
-func exerciseAll(m *KindMetrics) {
+func exerciseAll(m *kindMetrics) {
 	for _, t := range EventTypes {
 		m.Observe(cluster.Event{Type: t, Key: key, Reason: "lost", Count: 2, Drift: 1, Gap: 30 * time.Millisecond, Err: errTest})
 		m.Observe(cluster.Event{Type: t, Key: unknownKey, Reason: "unheard of", Count: 2, Gap: -1})
@@ -35,7 +35,7 @@ func exerciseAll(m *KindMetrics) {
 	m.Space(3<<20, 5<<20, 2<<30)
 	m.WatchRestart("compacted")
 	m.WatchRestart("unheard of")
-	meter := m.Meter()
+	meter := m.meter
 	for _, kind := range []string{key.Kind, unknownKey.Kind} {
 		meter.Connection(kind, "", control.StateConnected)
 		meter.Connect(kind, ConnectOK)

@@ -1,7 +1,7 @@
 package metrics
 
 import (
-	"time"
+	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
@@ -10,31 +10,47 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 )
 
-// resourceMetrics are the metrics of resources and sinks.
-type resourceMetrics struct {
+// meterSeries are the series of a Meter. A function returns the series that has the given label values.
+type meterSeries struct {
 	connections   func(kind, state string) prometheus.Gauge
 	connects      func(kind, result string) prometheus.Counter
 	throttled     prometheus.Counter
-	received      *prometheus.CounterVec
+	received      func(kind string) prometheus.Counter
 	dropped       func(kind, reason string) prometheus.Counter
-	gaps          *prometheus.CounterVec
-	gapSeconds    *prometheus.CounterVec
-	sendDuration  *prometheus.HistogramVec
-	sinkErrors    *prometheus.CounterVec
-	blocked       *prometheus.CounterVec
+	gaps          func(kind string) prometheus.Counter
+	gapSeconds    func(kind string) prometheus.Counter
+	sendDuration  func(sink string) prometheus.Observer
+	sinkErrors    func(sink string) prometheus.Counter
+	blocked       func(reason string) prometheus.Counter
 	polls         func(kind, result string) prometheus.Counter
 	pollDuration  prometheus.Histogram
-	sourceChanges *prometheus.CounterVec
-	deliveries    deliveryMetrics
+	sourceChanges func(change string) prometheus.Counter
+
+	// Of webhook deliveries and the event log.
+	outcomes        func(fate string) prometheus.Counter
+	attempts        func(result string) prometheus.Counter
+	attemptDuration prometheus.Histogram
+	lag             prometheus.Histogram
+	inDoubt         prometheus.Gauge
+	disabled        prometheus.Gauge
+	breakers        func(state string) prometheus.Gauge
+	eventGaps       prometheus.Counter
+	trimmed         func(reason string) prometheus.Counter
 }
 
-// newResourceMetrics registers the metrics of resources and sinks, with series for each of kinds.
-func newResourceMetrics(with promauto.Factory, kinds []string) resourceMetrics {
+// unregisteredSeries returns the series that all zero Meters update, and that nothing reads.
+var unregisteredSeries = sync.OnceValue(func() *meterSeries { return newMeterSeries(promauto.With(nil), nil) })
+
+// newMeterSeries registers the metrics of resources and sinks, with series for each of kinds.
+func newMeterSeries(with promauto.Factory, kinds []string) *meterSeries {
+	counters := func(name, help, label string, values []string) func(string) prometheus.Counter {
+		return cacheByLabel(newCounters(with, name, help, label, values).WithLabelValues, values)
+	}
 	budget := footprint.ProcessBudget()
 	with.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "drm_buffered_bytes", Help: "Memory that the messages in the buffers of this process take.",
 	}, func() float64 { return float64(budget.Used()) })
-	return resourceMetrics{
+	return &meterSeries{
 		connections: cacheByKind(with.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "drm_connections", Help: "Connections of resources, by state.",
 		}, []string{"kind", "state"}).WithLabelValues, kinds, control.ConnectionStates()),
@@ -45,30 +61,64 @@ func newResourceMetrics(with promauto.Factory, kinds []string) resourceMetrics {
 			Name: "drm_connect_throttled_seconds_total",
 			Help: "Total time that resources waited for connect_limit and host_limit.",
 		}),
-		received: newCounters(with, "drm_messages_received_total",
+		received: counters("drm_messages_received_total",
 			"Messages received.", "kind", kinds),
 		dropped: cacheByKind(with.NewCounterVec(prometheus.CounterOpts{
 			Name: "drm_messages_dropped_total", Help: "Messages that were received but will not be delivered.",
 		}, []string{"kind", "reason"}).WithLabelValues, kinds, DropReasons()),
-		gaps: newCounters(with, "drm_gaps_total",
+		gaps: counters("drm_gaps_total",
 			"Gaps: periods in which messages may have been lost.", "kind", kinds),
-		gapSeconds: newCounters(with, "drm_gap_seconds_total",
+		gapSeconds: counters("drm_gap_seconds_total",
 			"Total duration of the gaps in drm_gaps_total, where known.", "kind", kinds),
-		sendDuration: newHistograms(with, "drm_sink_send_duration_seconds",
-			"Duration of an attempt to send messages to a sink.", "sink", SinkNames()),
-		sinkErrors: newCounters(with, "drm_sink_errors_total",
+		sendDuration: cacheByLabel(newHistograms(with, "drm_sink_send_duration_seconds",
+			"Duration of an attempt to send messages to a sink.", "sink", SinkNames()).WithLabelValues, SinkNames()),
+		sinkErrors: counters("drm_sink_errors_total",
 			"Failed attempts to send messages to a sink.", "sink", SinkNames()),
-		blocked: newCounters(with, "drm_egress_blocked_total",
+		blocked: counters("drm_egress_blocked_total",
 			"Connections that the egress guard blocked, by type of address.", "reason", BlockReasons()),
 		polls: cacheByKind(with.NewCounterVec(prometheus.CounterOpts{
 			Name: "drm_poll_requests_total",
 			Help: "Poll requests, by response; failed got no complete response.",
 		}, []string{"kind", "result"}).WithLabelValues, kinds, PollResults()),
 		pollDuration: with.NewHistogram(durationOpts("drm_poll_duration_seconds", "Duration of a poll request, excluding the wait for the host's limit.")),
-		sourceChanges: newCounters(with, "drm_source_changes_total",
+		sourceChanges: counters("drm_source_changes_total",
 			"Changes that sources made to resources; refused counts invalid entries, resources of other owners, and removals beyond max_removal.",
 			"change", SourceChanges()),
-		deliveries: newDeliveryMetrics(with),
+
+		outcomes: counters("drm_deliveries_total",
+			"State changes of webhook deliveries, by outcome.", "outcome", Fates()),
+		attempts: counters("drm_delivery_attempts_total",
+			"Webhook delivery attempts, by response; not_sent and in_doubt got no response.", "result", AttemptResults()),
+		attemptDuration: with.NewHistogram(durationOpts("drm_delivery_duration_seconds", "Duration of a webhook delivery attempt.")),
+		lag: with.NewHistogram(durationOpts("drm_delivery_lag_seconds",
+			"Time from an event's timestamp to its delivery. Events without a timestamp are omitted.")),
+		inDoubt: with.NewGauge(prometheus.GaugeOpts{
+			Name: "drm_webhook_in_doubt", Help: "Deliveries that may or may not have reached the receiver.",
+		}),
+		disabled: with.NewGauge(prometheus.GaugeOpts{
+			Name: "drm_webhook_disabled", Help: "Disabled webhooks, which deliver nothing until an operator intervenes.",
+		}),
+		breakers: cacheByLabel(with.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "drm_breaker_state", Help: "Webhooks by circuit breaker state; open allows no attempts, and trying allows one at a time.",
+		}, []string{"state"}).WithLabelValues, BreakerStates()),
+		eventGaps: newCounter(with, "drm_event_gaps_total", "Times that events were deleted before a webhook delivered them, or skipped because it was removed and put again."),
+		trimmed: counters("drm_events_trimmed_total",
+			"Events deleted from the log. Any reason other than passed means that they were still needed.", "reason", TrimReasons()),
+	}
+}
+
+// cacheByLabel creates the series for each of values, so that all start at 0, and returns a lookup function, which
+// takes any other value for "other". WithLabelValues would be a tenth of each message's cost.
+func cacheByLabel[M any](metric func(labels ...string) M, values []string) func(value string) M {
+	cache, other := map[string]M{}, sync.OnceValue(func() M { return metric(otherLabel) })
+	for _, value := range values {
+		cache[value] = metric(value)
+	}
+	return func(value string) M {
+		if m, ok := cache[value]; ok {
+			return m
+		}
+		return other()
 	}
 }
 
@@ -89,119 +139,9 @@ func cacheByKind[M any](metric func(labels ...string) M, kinds, values []string)
 	}
 }
 
-// Meter returns the callbacks through which resources and sinks update these metrics.
-func (m *KindMetrics) Meter() Meter {
-	w := m.resources
-	received := map[string]prometheus.Counter{} // cached: a lookup by label would be a tenth of each message's cost
-	for _, kind := range m.kinds {
-		received[kind] = w.received.WithLabelValues(kind)
-	}
-	meter := Meter{
-		Connections: func(kind, state string, n int) {
-			w.connections(kind, state).Add(float64(n))
-		},
-		Connects: func(kind, result string) {
-			w.connects(kind, result).Inc()
-		},
-		Throttled: func(waited time.Duration) { w.throttled.Add(waited.Seconds()) },
-		Received: func(kind string) {
-			counter := received[kind]
-			if counter == nil {
-				counter = w.received.WithLabelValues(knownLabel(kind, m.kinds))
-			}
-			counter.Inc()
-		},
-		Dropped: func(kind, reason string, n int) {
-			w.dropped(kind, reason).Add(float64(n))
-		},
-		Missed: func(kind string, length time.Duration) {
-			w.gaps.WithLabelValues(knownLabel(kind, m.kinds)).Inc()
-			w.gapSeconds.WithLabelValues(knownLabel(kind, m.kinds)).Add(length.Seconds())
-		},
-		Sent: func(sink string, took time.Duration, ok bool) {
-			sink = knownLabel(sink, SinkNames())
-			w.sendDuration.WithLabelValues(sink).Observe(took.Seconds())
-			if !ok {
-				w.sinkErrors.WithLabelValues(sink).Inc()
-			}
-		},
-		Blocked: func(reason string) { w.blocked.WithLabelValues(knownLabel(reason, BlockReasons())).Inc() },
-	}
-	meter.Sourced = func(change string, n int) {
-		w.sourceChanges.WithLabelValues(knownLabel(change, SourceChanges())).Add(float64(n))
-	}
-	meter.Polls = func(kind, result string, took time.Duration) {
-		w.polls(kind, result).Inc()
-		w.pollDuration.Observe(took.Seconds())
-	}
-	w.deliveries.bindMeter(&meter)
-	return meter
-}
-
-// deliveryMetrics are the metrics of webhook deliveries and of the event log.
-type deliveryMetrics struct {
-	outcomes *prometheus.CounterVec
-	attempts *prometheus.CounterVec
-	duration prometheus.Histogram
-	lag      prometheus.Histogram
-	inDoubt  prometheus.Gauge
-	disabled prometheus.Gauge
-	breakers *prometheus.GaugeVec
-	gaps     prometheus.Counter
-	trimmed  *prometheus.CounterVec
-}
-
-// newDeliveryMetrics registers the metrics of webhook deliveries and of the event log.
-func newDeliveryMetrics(with promauto.Factory) deliveryMetrics {
-	d := deliveryMetrics{
-		outcomes: newCounters(with, "drm_deliveries_total",
-			"State changes of webhook deliveries, by outcome.", "outcome", Fates()),
-		attempts: newCounters(with, "drm_delivery_attempts_total",
-			"Webhook delivery attempts, by response; not_sent and in_doubt got no response.", "result", AttemptResults()),
-		duration: with.NewHistogram(durationOpts("drm_delivery_duration_seconds", "Duration of a webhook delivery attempt.")),
-		lag: with.NewHistogram(durationOpts("drm_delivery_lag_seconds",
-			"Time from an event's timestamp to its delivery. Events without a timestamp are omitted.")),
-		inDoubt: with.NewGauge(prometheus.GaugeOpts{
-			Name: "drm_webhook_in_doubt", Help: "Deliveries that may or may not have reached the receiver.",
-		}),
-		disabled: with.NewGauge(prometheus.GaugeOpts{
-			Name: "drm_webhook_disabled", Help: "Disabled webhooks, which deliver nothing until an operator intervenes.",
-		}),
-		breakers: with.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "drm_breaker_state", Help: "Webhooks by circuit breaker state; open allows no attempts, and trying allows one at a time.",
-		}, []string{"state"}),
-		gaps: newCounter(with, "drm_event_gaps_total", "Times that events were deleted before a webhook delivered them, or skipped because it was removed and put again."),
-		trimmed: newCounters(with, "drm_events_trimmed_total",
-			"Events deleted from the log. Any reason other than passed means that they were still needed.", "reason", TrimReasons()),
-	}
-	for _, state := range BreakerStates() {
-		d.breakers.WithLabelValues(state)
-	}
-	return d
-}
-
-// bindMeter sets the delivery callbacks of m to update these metrics.
-func (d *deliveryMetrics) bindMeter(m *Meter) {
-	m.Attempts = func(result string, took time.Duration) {
-		d.attempts.WithLabelValues(knownLabel(result, AttemptResults())).Inc()
-		d.duration.Observe(took.Seconds())
-	}
-	m.Deliveries = func(fate string) { d.outcomes.WithLabelValues(knownLabel(fate, Fates())).Inc() }
-	m.Lags = func(lag time.Duration) { d.lag.Observe(lag.Seconds()) }
-	m.Doubts = func(n int) { d.inDoubt.Add(float64(n)) }
-	m.Disabled = func(n int) { d.disabled.Add(float64(n)) }
-	m.Breakers = func(state string, n int) {
-		d.breakers.WithLabelValues(knownLabel(state, BreakerStates())).Add(float64(n))
-	}
-	m.Gaps = d.gaps.Inc
-	m.Trimmed = func(reason string, n int) {
-		d.trimmed.WithLabelValues(knownLabel(reason, TrimReasons())).Add(float64(n))
-	}
-}
-
 // CollectBacklog registers drm_event_backlog. unread returns the number of events that this node's webhooks have not
 // read yet; it is called at each scrape, possibly concurrently. Call CollectBacklog once.
-func (m *KindMetrics) CollectBacklog(unread func() int) {
+func (m *Metrics) CollectBacklog(unread func() int) {
 	promauto.With(m.Registry()).NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "drm_event_backlog", Help: "Events that webhooks have not read yet, summed over the webhooks on this node.",
 	}, func() float64 { return float64(unread()) })

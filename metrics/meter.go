@@ -4,54 +4,40 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/metrics/rates"
 )
 
-// Meter holds the callbacks through which resources and sinks report metrics. Any callback may be nil, and the zero
-// Meter records nothing. Callbacks are called concurrently and must not block.
+// Meter updates the metrics of resources and sinks. Its copies update the same series, and the zero Meter exports
+// nothing. All methods may be called concurrently; none blocks.
 //
-// Every label value comes from a fixed set, so that counters can be initialized to 0: see States, ConnectResults,
-// DropReasons, SinkNames, BlockReasons, AttemptResults, Fates, BreakerStates, PollResults, SourceChanges and
-// TrimReasons.
+// Every label value comes from a fixed set, such as DropReasons, so that all series start at 0.
 type Meter struct {
-	// Connections adds n (1 or -1) to the number of connections with the given kind and state.
-	Connections func(kind, state string, n int)
-	// Connects counts one connection attempt.
-	Connects func(kind, result string)
-	// Throttled records time spent waiting for a connect limit.
-	Throttled func(time.Duration)
-	// Received counts one incoming message, whether or not it is delivered later.
-	Received func(kind string)
-	// Dropped counts n incoming messages that will not be delivered.
-	Dropped func(kind, reason string, n int)
-	// Missed counts one gap in which messages may have been missed. length is 0 if unknown.
-	Missed func(kind string, length time.Duration)
-	// Sent records one attempt to write messages to a sink: its duration, and whether the sink accepted them.
-	Sent func(sink string, took time.Duration, ok bool)
-	// Blocked counts one connection that the egress guard refused.
-	Blocked func(reason string)
-	// Attempts records the result and duration of one attempt to deliver an event.
-	Attempts func(result string, took time.Duration)
-	// Deliveries counts one outcome of an event, which is one of Fates.
-	Deliveries func(fate string)
-	// Lags records the time from an event's creation (by the publisher's clock) to its delivery (by the node's).
-	Lags func(time.Duration)
-	// Doubts adds n to the number of deliveries that are in doubt.
-	Doubts func(n int)
-	// Disabled adds n (1 or -1) to the number of webhooks that are disabled until an operator fixes them.
-	Disabled func(n int)
-	// Breakers adds n (1 or -1) to the number of webhooks whose circuit breaker is in the given state.
-	Breakers func(state string, n int)
-	// Polls records the result and duration of one poll request.
-	Polls func(kind, result string, took time.Duration)
-	// Sourced counts n changes that a source made or refused to make.
-	Sourced func(change string, n int)
-	// Gaps counts one gap: events that were deleted before they were delivered.
-	Gaps func()
-	// Trimmed counts n events that were deleted from the log.
-	Trimmed func(reason string, n int)
-	// Rates counts activity per resource, so that an operator can find the resource behind an aggregate metric.
+	// Rates counts activity per resource, so that an operator can find the resource behind an aggregate metric. It may
+	// be nil.
 	Rates *rates.Rates
+	// Burst counts connection attempts, which on a busy machine follow the starts of resources by seconds. It may be nil.
+	Burst *footprint.Burst
+
+	exported *meterSeries
+}
+
+// NewMeter adds the metrics of resources and sinks to a node's metrics, with series for each of kinds. Call it once
+// for a node.
+func NewMeter(node *Metrics, kinds []string) Meter {
+	node.Know(kinds, control.ConnectionStates())
+	return Meter{exported: newMeterSeries(promauto.With(node.registry), kinds)}
+}
+
+// series returns the series that m updates.
+func (m *Meter) series() *meterSeries {
+	if m.exported == nil {
+		return unregisteredSeries()
+	}
+	return m.exported
 }
 
 // The results of a connection attempt.
@@ -119,65 +105,54 @@ func BlockReasons() []string {
 
 // Connection records a connection's change of state. from is "" for a new connection, and to is "" for one that ends.
 func (m *Meter) Connection(kind, from, to string) {
-	if m.Connections == nil || from == to {
+	if from == to {
 		return
 	}
 	if from != "" {
-		m.Connections(kind, from, -1)
+		m.series().connections(kind, from).Dec()
 	}
 	if to != "" {
-		m.Connections(kind, to, 1)
+		m.series().connections(kind, to).Inc()
 	}
 }
 
 // Connect counts one connection attempt.
 func (m *Meter) Connect(kind, result string) {
-	if m.Connects != nil {
-		m.Connects(kind, result)
+	m.series().connects(kind, result).Inc()
+	if m.Burst != nil {
+		m.Burst.Count()
 	}
 }
 
 // Throttle records time spent waiting for a connect limit.
-func (m *Meter) Throttle(waited time.Duration) {
-	if m.Throttled != nil {
-		m.Throttled(waited)
-	}
-}
+func (m *Meter) Throttle(waited time.Duration) { m.series().throttled.Add(waited.Seconds()) }
 
-// Receive counts one incoming message.
-func (m *Meter) Receive(kind string) {
-	if m.Received != nil {
-		m.Received(kind)
-	}
-}
+// Receive counts one incoming message, whether or not it is delivered later.
+func (m *Meter) Receive(kind string) { m.series().received(kind).Inc() }
 
 // Drop counts n messages that will not be delivered.
 func (m *Meter) Drop(kind, reason string, n int) {
-	if m.Dropped != nil && n > 0 {
-		m.Dropped(kind, reason, n)
+	if n > 0 {
+		m.series().dropped(kind, reason).Add(float64(n))
 	}
 }
 
-// Miss counts one gap.
+// Miss counts one gap in which messages may have been missed. length is 0 if unknown.
 func (m *Meter) Miss(kind string, length time.Duration) {
-	if m.Missed != nil {
-		m.Missed(kind, length)
-	}
+	m.series().gaps(kind).Inc()
+	m.series().gapSeconds(kind).Add(length.Seconds())
 }
 
-// Send records one attempt to write messages to a sink.
+// Send records one attempt to write messages to a sink: its duration, and whether the sink accepted them.
 func (m *Meter) Send(sink string, took time.Duration, ok bool) {
-	if m.Sent != nil {
-		m.Sent(sink, took, ok)
+	m.series().sendDuration(sink).Observe(took.Seconds())
+	if !ok {
+		m.series().sinkErrors(sink).Inc()
 	}
 }
 
 // Block counts one connection that the egress guard refused.
-func (m *Meter) Block(reason string) {
-	if m.Blocked != nil {
-		m.Blocked(reason)
-	}
-}
+func (m *Meter) Block(reason string) { m.series().blocked(reason).Inc() }
 
 // The results of an attempt to deliver an event.
 const (
@@ -221,47 +196,37 @@ func TrimReasons() []string { return []string{TrimPassed, TrimMaxRetention, Trim
 
 // Trim counts n events that were deleted from the log.
 func (m *Meter) Trim(reason string, n int) {
-	if m.Trimmed != nil && n > 0 {
-		m.Trimmed(reason, n)
+	if n > 0 {
+		m.series().trimmed(reason).Add(float64(n))
 	}
 }
 
 // Attempt records one attempt to deliver an event.
 func (m *Meter) Attempt(result string, took time.Duration) {
-	if m.Attempts != nil {
-		m.Attempts(result, took)
-	}
+	m.series().attempts(result).Inc()
+	m.series().attemptDuration.Observe(took.Seconds())
 }
 
-// Delivery counts one outcome of an event.
-func (m *Meter) Delivery(fate string) {
-	if m.Deliveries != nil {
-		m.Deliveries(fate)
-	}
-}
+// Delivery counts one outcome of an event, which is one of Fates.
+func (m *Meter) Delivery(fate string) { m.series().outcomes(fate).Inc() }
 
-// Lag records the time from an event's creation to its delivery. A negative d counts as 0.
-func (m *Meter) Lag(d time.Duration) {
-	if m.Lags != nil {
-		m.Lags(max(d, 0))
-	}
-}
+// Lag records the time from an event's creation (by the publisher's clock) to its delivery (by the node's). A negative
+// d counts as 0.
+func (m *Meter) Lag(d time.Duration) { m.series().lag.Observe(max(d, 0).Seconds()) }
 
 // InDoubt adds n to the deliveries that are in doubt.
 func (m *Meter) InDoubt(n int) {
-	if m.Doubts != nil && n != 0 {
-		m.Doubts(n)
+	if n != 0 {
+		m.series().inDoubt.Add(float64(n))
 	}
 }
 
 // Disable records that a webhook became disabled (off is true) or is no longer disabled.
 func (m *Meter) Disable(off bool) {
-	switch {
-	case m.Disabled == nil:
-	case off:
-		m.Disabled(1)
-	default:
-		m.Disabled(-1)
+	if off {
+		m.series().disabled.Inc()
+	} else {
+		m.series().disabled.Dec()
 	}
 }
 
@@ -277,23 +242,19 @@ func BreakerStates() []string { return []string{BreakerClosed, BreakerOpen, Brea
 
 // Breaker records a circuit breaker's change of state. from is "" when the webhook starts, and to is "" when it stops.
 func (m *Meter) Breaker(from, to string) {
-	if m.Breakers == nil || from == to {
+	if from == to {
 		return
 	}
 	if from != "" {
-		m.Breakers(from, -1)
+		m.series().breakers(from).Dec()
 	}
 	if to != "" {
-		m.Breakers(to, 1)
+		m.series().breakers(to).Inc()
 	}
 }
 
 // Gap counts one occurrence of events being deleted before they were delivered.
-func (m *Meter) Gap() {
-	if m.Gaps != nil {
-		m.Gaps()
-	}
-}
+func (m *Meter) Gap() { m.series().eventGaps.Inc() }
 
 // The results of a poll request.
 const (
@@ -330,9 +291,8 @@ func PollResult(status int) string {
 
 // Poll records one poll request.
 func (m *Meter) Poll(kind, result string, took time.Duration) {
-	if m.Polls != nil {
-		m.Polls(kind, result, took)
-	}
+	m.series().polls(kind, result).Inc()
+	m.series().pollDuration.Observe(took.Seconds())
 }
 
 // The changes that a source makes for the entries of its list.
@@ -350,7 +310,7 @@ func SourceChanges() []string {
 
 // Source counts n changes that a source made or refused to make.
 func (m *Meter) Source(change string, n int) {
-	if m.Sourced != nil && n > 0 && change != "" {
-		m.Sourced(change, n)
+	if n > 0 && change != "" {
+		m.series().sourceChanges(change).Add(float64(n))
 	}
 }

@@ -42,7 +42,7 @@ func TestRequests(t *testing.T) {
 
 func TestMeter(t *testing.T) {
 	m := newTestMetrics(cluster.Stats{})
-	meter := m.Meter()
+	meter := m.meter
 	meter.Connection("websocket", "", control.StateConnecting)
 	meter.Connection("websocket", control.StateConnecting, control.StateConnected)
 	meter.Connection("websocket", "", control.StateConnecting)
@@ -80,7 +80,7 @@ func TestMeter(t *testing.T) {
 
 func TestDeliveryMeter(t *testing.T) {
 	m := newTestMetrics(cluster.Stats{})
-	meter := m.Meter()
+	meter := m.meter
 	meter.Attempt(Attempt5xx, 2*time.Second)
 	meter.Delivery(FateWaiting)
 	meter.Lag(-time.Second)

@@ -26,7 +26,7 @@ import (
 )
 
 // newTestMetrics returns the metrics of a new node whose gauges read stats.
-func newTestMetrics(stats cluster.Stats) *KindMetrics {
+func newTestMetrics(stats cluster.Stats) *kindMetrics {
 	m := newKindMetrics("websocket", "redis")
 	m.Collect(func() cluster.Stats { return stats })
 	m.CollectBacklog(func() int { return 0 })
@@ -34,7 +34,7 @@ func newTestMetrics(stats cluster.Stats) *KindMetrics {
 }
 
 // newMetricsWithSchedule returns the metrics of a new node in a cluster with one schedule, which has run.
-func newMetricsWithSchedule() *KindMetrics {
+func newMetricsWithSchedule() *kindMetrics {
 	m := newTestMetrics(cluster.Stats{})
 	run := control.RunReport{Result: control.RunSucceeded, DurationMS: new(int64(1500))}
 	m.CollectSchedules(func() ([]control.Schedule, bool) {
@@ -47,7 +47,7 @@ func newMetricsWithSchedule() *KindMetrics {
 }
 
 // scrape fetches the metrics over HTTP, as Prometheus does.
-func scrape(t *testing.T, m *KindMetrics) []byte {
+func scrape(t *testing.T, m *kindMetrics) []byte {
 	t.Helper()
 	server := httptest.NewServer(m.Handler())
 	defer server.Close()
@@ -75,7 +75,7 @@ func TestOpenMetrics(t *testing.T) {
 }
 
 // scrapeFamilies scrapes and parses the metrics.
-func scrapeFamilies(t *testing.T, m *KindMetrics) map[string]*dto.MetricFamily {
+func scrapeFamilies(t *testing.T, m *kindMetrics) map[string]*dto.MetricFamily {
 	t.Helper()
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	all, err := parser.TextToMetricFamilies(bytes.NewReader(scrape(t, m)))
@@ -86,7 +86,7 @@ func scrapeFamilies(t *testing.T, m *KindMetrics) map[string]*dto.MetricFamily {
 }
 
 // scrapeSeries returns a scrape as a map from name{label="value",…} to value. A histogram yields its _count and _sum.
-func scrapeSeries(t *testing.T, m *KindMetrics) map[string]float64 {
+func scrapeSeries(t *testing.T, m *kindMetrics) map[string]float64 {
 	t.Helper()
 	flat := map[string]float64{}
 	for name, family := range scrapeFamilies(t, m) {
@@ -118,7 +118,7 @@ func formatLabels(metric *dto.Metric) string {
 }
 
 // expectSeries checks that a scrape has the expected values.
-func expectSeries(t *testing.T, m *KindMetrics, expected map[string]float64) {
+func expectSeries(t *testing.T, m *kindMetrics, expected map[string]float64) {
 	t.Helper()
 	got := scrapeSeries(t, m)
 	for name, v := range expected {
@@ -132,7 +132,7 @@ func expectSeries(t *testing.T, m *KindMetrics, expected map[string]float64) {
 func TestScrapeIsClean(t *testing.T) {
 	busy := newTestMetrics(busyStats())
 	exerciseAll(busy)
-	for name, m := range map[string]*KindMetrics{"fresh": newTestMetrics(cluster.Stats{}), "busy": busy, "schedule": newMetricsWithSchedule()} {
+	for name, m := range map[string]*kindMetrics{"fresh": newTestMetrics(cluster.Stats{}), "busy": busy, "schedule": newMetricsWithSchedule()} {
 		t.Run(name, func(t *testing.T) {
 			body := scrape(t, m)
 			problems, err := promlint.New(bytes.NewReader(body)).Lint()
@@ -171,7 +171,7 @@ func TestEverythingStartsAtZero(t *testing.T) {
 }
 
 // listDescribed returns the descriptions of drm's registered metrics, by name.
-func listDescribed(m *KindMetrics) map[string]string {
+func listDescribed(m *kindMetrics) map[string]string {
 	descs := make(chan *prometheus.Desc)
 	go func() {
 		m.Registry().Describe(descs)

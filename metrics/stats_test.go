@@ -98,7 +98,7 @@ func TestTrustRunsOut(t *testing.T) {
 }
 
 // gatherGauge reads one gauge directly from the registry, because a synctest bubble can't use sockets.
-func gatherGauge(t *testing.T, m *KindMetrics, name string) float64 {
+func gatherGauge(t *testing.T, m *kindMetrics, name string) float64 {
 	t.Helper()
 	c := m.Registry()
 	all, err := c.Gather()

@@ -121,10 +121,10 @@ func (o Options) newExtension(env node.Env) node.Extension {
 // addMetrics adds the kinds' series and rates to a node's extension, and returns the Meter that updates them.
 func (o Options) addMetrics(env node.Env, ext *node.Extension) metrics.Meter {
 	var backlogs func() map[string]int
-	counted, burst := metrics.AddKinds(env.Metrics, Names()), &footprint.Burst{}
+	meter, burst := metrics.NewMeter(env.Metrics, Names()), &footprint.Burst{}
 	if env.Etcd != nil {
 		backlogs = env.Topics.Backlogs
-		counted.CollectBacklog(func() int { return env.Topics.Unread() + ext.Rates.SumStreamBacklogs() })
+		env.Metrics.CollectBacklog(func() int { return env.Topics.Unread() + ext.Rates.SumStreamBacklogs() })
 	}
 	ext.Rates = rates.New(env.Node, backlogs)
 	ext.Rates.MessageKinds = []string{httppoll.Kind, redis.Kind, webhook.Kind, websocket.Kind}
@@ -134,13 +134,7 @@ func (o Options) addMetrics(env node.Env, ext *node.Extension) metrics.Meter {
 	}
 	ext.Observers = append(ext.Observers, ext.Rates.Observe, burst.Observe)
 	ext.Services = append(ext.Services, ext.Rates.Run, burst.Run)
-	meter := counted.Meter()
-	countConnect := meter.Connects
-	meter.Rates = ext.Rates
-	meter.Connects = func(kind, result string) { // on a busy machine, connects follow the starts by seconds
-		countConnect(kind, result)
-		burst.Count()
-	}
+	meter.Rates, meter.Burst = ext.Rates, burst
 	return meter
 }
 

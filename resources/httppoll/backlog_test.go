@@ -98,7 +98,7 @@ func (q *queue) playScript(t *testing.T, fields, script string) (accepted string
 		q.mu.Unlock()
 	}
 	h.close()
-	return strings.Join(q.accepted, " "), rig.dropped[metrics.DropStopped]
+	return strings.Join(q.accepted, " "), rig.count.Dropped()[metrics.DropStopped]
 }
 
 func TestRejectedMessagesOfPolls(t *testing.T) {

@@ -16,9 +16,9 @@ import (
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
@@ -39,23 +39,19 @@ type rig struct {
 	store *lease.Store
 	keys  map[*poller]cluster.Key
 
-	mu      sync.Mutex
-	out     bytes.Buffer
-	dropped map[string]int
-	shown   map[string]cluster.Condition // by resource
+	count *metertest.Series
+
+	mu    sync.Mutex
+	out   bytes.Buffer
+	shown map[string]cluster.Condition // by resource
 }
 
 func newRig(t testing.TB) *rig {
 	t.Helper()
 	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints(), RequestTimeout: testTimeout})
-	r := &rig{t: t, store: store, keys: map[*poller]cluster.Key{}, dropped: map[string]int{}, shown: map[string]cluster.Condition{}}
-	meter := metrics.Meter{Dropped: func(_, reason string, n int) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.dropped[reason] += n
-	}}
+	r := &rig{t: t, store: store, keys: map[*poller]cluster.Key{}, count: metertest.New(), shown: map[string]cluster.Condition{}}
 	c := kindenv.Offline()
-	c.Guard.AllowLoopback, c.Book, c.Meter, c.Stdout, c.Agent = true, book, meter, r, "drm/test"
+	c.Guard.AllowLoopback, c.Book, c.Meter, c.Stdout, c.Agent = true, book, r.count.Meter, r, "drm/test"
 	r.Runner = New(kindenv.New(c))
 	t.Cleanup(r.env.Clients.Close)
 	return r

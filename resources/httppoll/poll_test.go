@@ -128,8 +128,8 @@ func testItems(t *testing.T, padding string) {
 		}
 		rig.expectState(id, test.state, test.wantText)
 	}
-	if rig.dropped[metrics.DropExpression] != 1 {
-		t.Errorf("%v", rig.dropped)
+	if rig.count.Dropped()[metrics.DropExpression] != 1 {
+		t.Errorf("%v", rig.count.Dropped())
 	}
 }
 

@@ -202,8 +202,6 @@ func TestStreamConnections(t *testing.T) {
 func TestGapOfAQuietStream(t *testing.T) {
 	t.Parallel()
 	rig, s := newRig(t), serve(t, keepOpen(sendEvents("event: hello\ndata: 1\n\n")))
-	var received atomic.Int32
-	rig.env.Meter.Received = func(string) { received.Add(1) }
 	c := rig.claim("a", s.spec(t, `, "stream": "sse", "timeout": "1h", "filter": "event != 'hello'"`))
 	c.Change, c.LastRun = cluster.ChangeTakeover, time.Now()
 	rig.startRun(c)
@@ -214,8 +212,8 @@ func TestGapOfAQuietStream(t *testing.T) {
 	})
 	var gap sink.Gap
 	_, data, _ := strings.Cut(output[0], "=")
-	if json.Unmarshal([]byte(data), &gap) != nil || !gap.From.IsZero() || gap.To.Sub(c.LastRun) < pipeline.QuietWait || received.Load() != 1 {
-		t.Errorf("got %s after %d messages; want one, and a gap without from that ends %s after %s", output, received.Load(), pipeline.QuietWait, c.LastRun)
+	if json.Unmarshal([]byte(data), &gap) != nil || !gap.From.IsZero() || gap.To.Sub(c.LastRun) < pipeline.QuietWait || rig.count.Received() != 1 {
+		t.Errorf("got %s after %d messages; want one, and a gap without from that ends %s after %s", output, rig.count.Received(), pipeline.QuietWait, c.LastRun)
 	}
 }
 
@@ -241,8 +239,8 @@ func TestStopCountsTheEventsOfAStream(t *testing.T) {
 		})
 		stop := rig.startRun(rig.claim("a", s.spec(t, fmt.Sprintf(`, "stream": "sse", "sink": {"type": "http", "url": %q}`, receiver.URL))))
 		rig.awaitState("a", control.StateSinkBlocked)
-		if stop(); rig.dropped[metrics.DropStopped] != c.want {
-			t.Errorf("%q: %v count as dropped, want %d as stopped", c.discarded, rig.dropped, c.want)
+		if stop(); rig.count.Dropped()[metrics.DropStopped] != c.want {
+			t.Errorf("%q: %v count as dropped, want %d as stopped", c.discarded, rig.count.Dropped(), c.want)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func TestSlowSinkDrops(t *testing.T) {
 		s.Do("PUBLISH", "o", fmt.Sprint(i))
 		s.Do("PUBLISH", "n", fmt.Sprint(i))
 	}
-	s.WaitFor("drop", func() bool { return n.count.of(n.count.dropped, metrics.DropBufferFull) == 8+7 })
+	s.WaitFor("drop", func() bool { return n.count.Dropped()[metrics.DropBufferFull] == 8+7 })
 	oldest.awaitError(control.StateSinkBlocked, "too slow")
 	v.release()
 	oldest.awaitConnected()
@@ -94,7 +94,7 @@ func TestSlowSinkBytes(t *testing.T) {
 	for i := range 9 {
 		s.Do("PUBLISH", "c", long(i+1))
 	}
-	s.WaitFor("drop", func() bool { return n.count.of(n.count.dropped, metrics.DropBufferFull) == 7 })
+	s.WaitFor("drop", func() bool { return n.count.Dropped()[metrics.DropBufferFull] == 7 })
 	v.release()
 	h.expectData(long(0))
 	h.expectGap("7 dropped")

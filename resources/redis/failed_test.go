@@ -17,7 +17,7 @@ import (
 func (n *node) awaitFailures(count int) {
 	n.t.Helper()
 	wait.UntilState(n.t, fmt.Sprint(count, " failures"), func() (bool, string) {
-		got := n.count.of(n.count.dropped, metrics.DropExpression)
+		got := n.count.Dropped()[metrics.DropExpression]
 		return got == count, fmt.Sprint(got)
 	})
 }

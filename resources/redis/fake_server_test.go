@@ -165,7 +165,7 @@ func TestRedirectLoopBacksOff(t *testing.T) {
 	n := newNode(t, nil)
 	h := n.hold("x", `{"url": "redis://`+addr+`", "mode": "sharded", "channels": ["c"], "reconnect": {"initial": "1m", "max": "1m"}}`)
 	h.awaitError(control.StateBackingOff, "MOVED 7")
-	if got := n.count.of(n.count.connects, metrics.ConnectOK); got > maxRedirects+1 {
+	if got := n.count.Connects()[metrics.ConnectOK]; got > maxRedirects+1 {
 		t.Errorf("%d connections were made", got)
 	}
 }

@@ -42,10 +42,9 @@ func TestServerDownAndKilled(t *testing.T) {
 	}
 	s.Do("PUBLISH", "c", "2")
 	h.expectData("2")
-	n.count.mu.Lock()
-	defer n.count.mu.Unlock()
-	if n.count.gaps != 1 || (n.count.gapTime-to.Sub(from)).Abs() > time.Second { // measured by two different clocks
-		t.Errorf("%d gaps of %s counted, want one of %s", n.count.gaps, n.count.gapTime, to.Sub(from))
+	gaps, gapTime := n.count.Sum("drm_gaps_total"), time.Duration(n.count.Sum("drm_gap_seconds_total")*float64(time.Second))
+	if gaps != 1 || (gapTime-to.Sub(from)).Abs() > time.Second { // measured by two different clocks
+		t.Errorf("%v gaps of %s counted, want one of %s", gaps, gapTime, to.Sub(from))
 	}
 }
 
@@ -106,7 +105,7 @@ func TestQuiet(t *testing.T) {
 		return len(count) > 1 // at least ten
 	}
 	s.WaitFor("answer pings", calls)
-	if got := n.count.of(n.count.connects, metrics.ConnectOK); got != 1 {
+	if got := n.count.Connects()[metrics.ConnectOK]; got != 1 {
 		t.Errorf("%d connections were made, want 1", got)
 	}
 	s.Do("PUBLISH", "c", "1")
@@ -157,7 +156,7 @@ func TestWrongPassword(t *testing.T) {
 	}
 	none := n.hold("none", `{"url": "`+s.URL()+`", "channels": ["c"], `+fastReconnect+`}`)
 	none.awaitError(control.StateAuthFailed, "NOAUTH Authentication required.; set password")
-	if got := n.count.of(n.count.connects, metrics.ConnectAuth); got < 2 || got > 10 {
+	if got := n.count.Connects()[metrics.ConnectAuth]; got < 2 || got > 10 {
 		t.Errorf("%d attempts to log in, want 2", got)
 	}
 }

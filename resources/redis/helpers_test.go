@@ -17,8 +17,8 @@ import (
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/leaktest"
 	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 type node struct {
 	t      *testing.T
 	runner *Runner
-	count  *counts
+	count  *metertest.Series
 
 	mu    sync.Mutex
 	lines map[string]chan map[string]any // events written to standard output, by source
@@ -45,7 +45,7 @@ type node struct {
 
 func newNode(t *testing.T, book *state.Book) *node {
 	t.Helper()
-	n := &node{t: t, count: newCounts(), lines: map[string]chan map[string]any{}}
+	n := &node{t: t, count: metertest.New(), lines: map[string]chan map[string]any{}}
 	if book == nil {
 		book = statetest.Run(t, state.EmptyStore{})
 	}
@@ -63,16 +63,14 @@ func (w writerFunc) Write(b []byte) (int, error) {
 
 func (n *node) newRunner(book *state.Book, stdout writerFunc) *Runner {
 	c := kindenv.Offline()
-	c.Guard.AllowLoopback, c.Book, c.Meter, c.Stdout = true, book, n.count.meter(), stdout
+	c.Guard.AllowLoopback, c.Book, c.Meter, c.Stdout = true, book, n.count.Meter, stdout
 	env := kindenv.New(c)
 	n.t.Cleanup(func() {
 		if err := env.Sinks.Close(context.Background()); err != nil {
 			n.t.Error(err)
 		}
-		for state, left := range n.count.connections {
-			if left != 0 {
-				n.t.Errorf("%d connections left in state %s", left, state)
-			}
+		for state, left := range n.count.Counts("drm_connections", "state") {
+			n.t.Errorf("%d connections left in state %s", left, state)
 		}
 	})
 	return New(env)
@@ -213,46 +211,6 @@ func receive[T any](t *testing.T, from <-chan T, otherwise string) T {
 		t.Fatal(otherwise)
 		panic("unreachable")
 	}
-}
-
-// counts records the calls of a Meter.
-type counts struct {
-	mu          sync.Mutex
-	connections map[string]int
-	connects    map[string]int
-	dropped     map[string]int
-	gaps        int
-	gapTime     time.Duration
-}
-
-func newCounts() *counts {
-	return &counts{connections: map[string]int{}, connects: map[string]int{}, dropped: map[string]int{}}
-}
-
-func (c *counts) meter() metrics.Meter {
-	return metrics.Meter{
-		Connections: func(_, state string, n int) { c.add(c.connections, state, n) },
-		Connects:    func(_, result string) { c.add(c.connects, result, 1) },
-		Dropped:     func(_, reason string, n int) { c.add(c.dropped, reason, n) },
-		Missed: func(_ string, length time.Duration) {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.gaps++
-			c.gapTime += length
-		},
-	}
-}
-
-func (c *counts) add(to map[string]int, key string, n int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	to[key] += n
-}
-
-func (c *counts) of(from map[string]int, key string) int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return from[key]
 }
 
 // expectEntry checks that the next event is the given entry.

@@ -129,7 +129,7 @@ func TestListOfLongElements(t *testing.T) {
 	h.expectData(strings.Repeat("y", 9000))
 	h.expectData("4")
 	awaitList(s, "mine:too_long", long)
-	if got := n.count.of(n.count.dropped, metrics.DropTooBig); got != 1 {
+	if got := n.count.Dropped()[metrics.DropTooBig]; got != 1 {
 		t.Errorf("%d dropped as too big, want 1", got)
 	}
 }

@@ -82,7 +82,7 @@ func TestExpressions(t *testing.T) {
 	h.expectGap("evaluate filter")
 	h.expectData("map[of:p.* p:22]")
 	h.awaitError(control.StateConnected, "lost a message: evaluate filter")
-	if got := n.count.of(n.count.dropped, metrics.DropExpression); got != 1 {
+	if got := n.count.Dropped()[metrics.DropExpression]; got != 1 {
 		t.Errorf("%d dropped by an expression, want 1", got)
 	}
 	text := n.hold("text", `{"url": "`+s.URL()+`", "channels": ["c"], "transform": "upper(data)"}`).awaitConnected()
@@ -152,10 +152,10 @@ func TestTooBig(t *testing.T) {
 	small.expectData("z")
 	big.expectData(strings.Repeat("y", 2<<20))
 	big.expectData("z")
-	if got := n.count.of(n.count.dropped, metrics.DropTooBig); got != 3 {
+	if got := n.count.Dropped()[metrics.DropTooBig]; got != 3 {
 		t.Errorf("%d dropped as too big, want 3", got)
 	}
-	if got := n.count.of(n.count.connects, metrics.ConnectOK); got != 1 {
+	if got := n.count.Connects()[metrics.ConnectOK]; got != 1 {
 		t.Errorf("%d connections were made, want 1", got)
 	}
 	s.Do("CLIENT", "KILL", "TYPE", "pubsub")
@@ -182,7 +182,7 @@ func TestOneChannelIsForbidden(t *testing.T) {
 	closed.awaitConnected()
 	s.Do("PUBLISH", "closed", "2")
 	closed.expectData("2")
-	if got := n.count.of(n.count.connects, metrics.ConnectOK); got != 1 {
+	if got := n.count.Connects()[metrics.ConnectOK]; got != 1 {
 		t.Errorf("%d connections were made, want 1", got)
 	}
 }
@@ -233,7 +233,7 @@ func TestManyShareOneConnection(t *testing.T) {
 			s.Do("CLIENT", "KILL", "TYPE", "pubsub")
 		}
 	}
-	if got := n.count.of(n.count.connects, metrics.ConnectOK); got != 2 {
+	if got := n.count.Connects()[metrics.ConnectOK]; got != 2 {
 		t.Errorf("%d connections were made, want 2", got)
 	}
 }

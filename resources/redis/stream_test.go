@@ -159,8 +159,8 @@ func TestStreamGaps(t *testing.T) {
 	h.expectGap("all entries after 7-1 were trimmed")
 	w.add("7-3", "f")
 	h.expectEntry("7-3", "f")
-	if w.node.count.gaps != 4 {
-		t.Errorf("%d gaps counted, want 4", w.node.count.gaps)
+	if gaps := w.node.count.Sum("drm_gaps_total"); gaps != 4 {
+		t.Errorf("%v gaps counted, want 4", gaps)
 	}
 }
 
@@ -196,7 +196,7 @@ func TestStreamOfLongEntries(t *testing.T) {
 		}
 	}
 	h.expectEntry("10-0", "end")
-	if got := w.node.count.of(w.node.count.dropped, metrics.DropTooBig); got != 2 {
+	if got := w.node.count.Dropped()[metrics.DropTooBig]; got != 2 {
 		t.Errorf("%d dropped as too big, want 2", got)
 	}
 }

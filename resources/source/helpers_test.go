@@ -13,9 +13,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/websocket"
 )
@@ -26,20 +26,20 @@ type rig struct {
 	t         testing.TB
 	store     *lease.Store
 	endpoints []string
+	count     *metertest.Series
 
-	mu      sync.Mutex
-	shown   map[string]cluster.Condition // by source
-	changes map[string]int
+	mu    sync.Mutex
+	shown map[string]cluster.Condition // by source
 }
 
 func newRig(t testing.TB) *rig {
 	t.Helper()
 	endpoints := etcdtest.Start(t).Endpoints()
 	store, book := statetest.Open(t, lease.Config{Endpoints: endpoints, RequestTimeout: time.Minute})
-	r := &rig{t: t, store: store, endpoints: endpoints, shown: map[string]cluster.Condition{}, changes: map[string]int{}}
+	r := &rig{t: t, store: store, endpoints: endpoints, shown: map[string]cluster.Condition{}, count: metertest.New()}
 	c := kindenv.Offline()
 	c.Guard.AllowLoopback, c.Book = true, book
-	c.Meter = metrics.Meter{Sourced: func(change string, n int) { r.changes[change] += n }}
+	c.Meter = r.count.Meter
 	r.Runner = newRunner(c, websocket.Kind, "webhook")
 	t.Cleanup(r.env.Clients.Close)
 	return r

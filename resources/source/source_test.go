@@ -42,7 +42,7 @@ func TestSourceFollowsTheList(t *testing.T) {
 			h = rig.startSource("s", spec)
 		}
 	}
-	if got := fmt.Sprint(rig.changes); got != "map[added:4 removed:3 updated:1]" {
+	if got := fmt.Sprint(rig.count.Counts("drm_source_changes_total", "change")); got != "map[added:4 removed:3 updated:1]" {
 		t.Errorf("counted %s", got)
 	}
 	before := rig.put("topics/x/y", "z")

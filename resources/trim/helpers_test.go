@@ -15,39 +15,42 @@ import (
 	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
 
 // rig is a Runner on a real etcd, with a clock that the test sets.
 type rig struct {
-	t       *testing.T
-	ctx     context.Context
-	e       *etcdtest.Server
-	store   *lease.Store
-	runner  *Runner
-	now     cluster.Instant
-	trimmed map[string]int // by reason
-	log     *strings.Builder
+	t      *testing.T
+	ctx    context.Context
+	e      *etcdtest.Server
+	store  *lease.Store
+	runner *Runner
+	now    cluster.Instant
+	count  *metertest.Series
+	log    *strings.Builder
 }
 
 func newRig(t *testing.T, flags ...string) *rig {
 	t.Helper()
 	t.Parallel()
-	r := &rig{t: t, e: etcdtest.Start(t, flags...), trimmed: map[string]int{}, log: &strings.Builder{}, now: 1}
+	r := &rig{t: t, e: etcdtest.Start(t, flags...), count: metertest.New(), log: &strings.Builder{}, now: 1}
 	store, book := statetest.Open(t, lease.Config{Endpoints: r.e.Endpoints(), RequestTimeout: 30 * time.Second})
 	ctx, cancel := context.WithTimeout(context.Background(), long.Timeout())
 	t.Cleanup(cancel)
 	r.ctx, r.store = ctx, store
 	c := kindenv.Offline()
 	c.Etcd, c.Book, c.Topics, c.Log = store, book, openLog(t, store), slog.New(slog.NewTextHandler(r.log, nil))
-	c.Meter = metrics.Meter{Trimmed: func(reason string, n int) { r.trimmed[reason] += n }}
+	c.Meter = r.count.Meter
 	r.runner = New(kindenv.New(c))
 	r.runner.clock = func() cluster.Instant { return r.now }
 	return r
 }
+
+// trimmed returns the number of deleted events by reason.
+func (r *rig) trimmed() map[string]int { return r.count.Counts("drm_events_trimmed_total", "reason") }
 
 // openLog returns a Log that runs until the test ends.
 func openLog(t testing.TB, store *lease.Store) *eventlog.Log {

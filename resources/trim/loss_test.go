@@ -56,8 +56,6 @@ func (r *rig) expectLost(id string, unread, unsettled int) {
 
 func TestEachWebhookHasItsOwnLosses(t *testing.T) {
 	r := newRig(t)
-	gaps := 0
-	r.runner.env.Meter.Gaps = func() { gaps++ }
 	for id, fields := range map[string]string{
 		"paused": `,"paused":true`, "slow": "", "done": "", "failing": "", "replaying": "",
 		"typed": `,"event_types":["paid"]`, "filtered": `,"filter":"data == 7"`,
@@ -88,7 +86,7 @@ func TestEachWebhookHasItsOwnLosses(t *testing.T) {
 		r.expectLost(id, n, 0)
 	}
 	r.expectLost("failing", 0, 2)
-	if gaps != 9 {
+	if gaps := r.count.EventGaps(); gaps != 9 {
 		t.Errorf("%d gaps were counted; want 9, one for each webhook and deletion", gaps)
 	}
 }

@@ -27,8 +27,8 @@ import (
 // expectTrimmed checks the number of deleted events for each reason.
 func (r *rig) expectTrimmed(want map[string]int) {
 	r.t.Helper()
-	if !maps.Equal(r.trimmed, want) {
-		r.t.Errorf("deleted %v; want %v\n%s", r.trimmed, want, r.log)
+	if !maps.Equal(r.trimmed(), want) {
+		r.t.Errorf("deleted %v; want %v\n%s", r.trimmed(), want, r.log)
 	}
 }
 

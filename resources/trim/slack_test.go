@@ -23,7 +23,7 @@ func TestDeletingSkippedEventsIsNoLoss(t *testing.T) {
 	r.publish("a", 0, 30)
 	h := r.hold(`{"max_events":10}`)
 	r.advance(0, h)
-	if h.lossErr != nil || r.trimmed[metrics.TrimPassed] != 20 {
-		t.Errorf("trim reports %v, and counts %v; want no loss, and 20 passed events", h.lossErr, r.trimmed)
+	if h.lossErr != nil || r.trimmed()[metrics.TrimPassed] != 20 {
+		t.Errorf("trim reports %v, and counts %v; want no loss, and 20 passed events", h.lossErr, r.trimmed())
 	}
 }

@@ -28,9 +28,9 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/leaktest"
 	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
@@ -137,7 +137,7 @@ type rig struct {
 	client *clientv3.Client
 	store  *lease.Store
 	runner *Runner
-	gaps   chan struct{} // receives once for each gap counted
+	count  *metertest.Series
 }
 
 func newRig(t *testing.T, endpoints []string) *rig {
@@ -145,11 +145,11 @@ func newRig(t *testing.T, endpoints []string) *rig {
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	t.Cleanup(cancel)
 	store, book := statetest.Open(t, lease.Config{Endpoints: endpoints, RequestTimeout: 2 * time.Second, FreshEvery: 100 * time.Millisecond})
-	r := &rig{t: t, ctx: ctx, store: store, client: etcdtest.Client(t, endpoints), gaps: make(chan struct{}, 9)}
+	r := &rig{t: t, ctx: ctx, store: store, client: etcdtest.Client(t, endpoints), count: metertest.New()}
 	log := eventlog.Open(store, eventlog.Options{Memory: 1 << 20})
 	c := kindenv.Offline()
 	c.Guard.AllowLoopback, c.Etcd, c.Topics, c.Book, c.Agent, c.Origin = true, store, log, book, "drm/test", "drm.example"
-	c.Meter = metrics.Meter{Gaps: func() { r.gaps <- struct{}{} }}
+	c.Meter = r.count.Meter
 	r.runner = New(kindenv.New(c))
 	running, end := context.WithCancel(context.Background())
 	var joined sync.WaitGroup

@@ -103,9 +103,9 @@ func TestWebhookThatIsPutAgain(t *testing.T) {
 			for _, s := range d.Skipped {
 				skipped += s.Events
 			}
-			if sent := int(accepted.Load()); err != nil || sent != c.sent || d.Counts[Dead] != c.dead || skipped != c.skipped || len(r.gaps) != min(c.skipped, 1) {
+			if sent := int(accepted.Load()); err != nil || sent != c.sent || d.Counts[Dead] != c.dead || skipped != c.skipped || r.count.EventGaps() != min(c.skipped, 1) {
 				t.Errorf("%d events were sent, %d are dead and %d skipped, with %d gaps and the error %v; want %d, %d and %d",
-					sent, d.Counts[Dead], skipped, len(r.gaps), err, c.sent, c.dead, c.skipped)
+					sent, d.Counts[Dead], skipped, r.count.EventGaps(), err, c.sent, c.dead, c.skipped)
 			}
 		})
 	}
@@ -127,8 +127,8 @@ func TestWebhookThatIsPrunedBeforeItRuns(t *testing.T) {
 			r.hold("w", rec.URL+path, `, "start": "now"`)
 			r.publish(3, 1)
 			r.awaitSettled("w", 3)
-			if got := rec.counts(); len(got) != want.sent || len(r.gaps) != want.skipped {
-				t.Errorf("the receiver has %v, and %d ranges were skipped; want the last %d events and %d", got, len(r.gaps), want.sent, want.skipped)
+			if got := rec.counts(); len(got) != want.sent || r.count.EventGaps() != want.skipped {
+				t.Errorf("the receiver has %v, and %d ranges were skipped; want the last %d events and %d", got, r.count.EventGaps(), want.sent, want.skipped)
 			}
 		})
 	}

@@ -22,9 +22,10 @@ import (
 	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/lease"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/kindenv"
@@ -37,14 +38,14 @@ type nodeFixture struct {
 	store      *lease.Store
 	runner     *Runner
 	conditions chan cluster.Condition
-	lags       chan time.Duration
+	count      *metertest.Series
 }
 
 func newNodeFixture(t testing.TB) *nodeFixture {
 	t.Helper()
 	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints()})
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
-	s := &nodeFixture{t: t, ctx: ctx, store: store, conditions: make(chan cluster.Condition, 1000), lags: make(chan time.Duration, 1000)}
+	s := &nodeFixture{t: t, ctx: ctx, store: store, conditions: make(chan cluster.Condition, 1000), count: metertest.New()}
 	log, clients := eventlog.Open(store, eventlog.Options{}), httpclient.NewClients(&egress.Guard{AllowLoopback: true}, nil)
 	t.Cleanup(clients.Close)
 	var running sync.WaitGroup
@@ -59,7 +60,7 @@ func newNodeFixture(t testing.TB) *nodeFixture {
 	running.Go(func() { _ = log.Run(ctx) })
 	c := kindenv.Offline()
 	c.Guard.AllowLoopback, c.Topics, c.Book = true, log, book
-	c.Meter = metrics.Meter{Lags: func(d time.Duration) { s.lags <- d }}
+	c.Meter = s.count.Meter
 	s.runner = New(kindenv.New(c))
 	s.runner.env.Clients = clients
 	return s
@@ -160,13 +161,9 @@ func TestLagIncludesResentEvents(t *testing.T) {
 	})
 	s.hold(r, `, "retry": {"schedule": ["100ms"]}`, nil)
 	s.publish(0, 1)
-	select {
-	case lag := <-s.lags:
-		if lag < time.Since(time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC))-time.Minute {
-			t.Errorf("the lag is %v", lag)
-		}
-	case <-s.ctx.Done():
-		t.Error("no lag is reported")
+	wait.Until(t, "a lag is reported", func() bool { return s.count.Sum("drm_delivery_lag_seconds_count") > 0 })
+	if lag := s.count.Sum("drm_delivery_lag_seconds_sum"); lag < time.Since(time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)).Seconds()-60 {
+		t.Errorf("the lag is %v s", lag)
 	}
 }
 
@@ -384,11 +381,7 @@ func TestADeletedLog(t *testing.T) {
 	}
 	r.awaitLogSync()
 	close(answer)
-	select {
-	case <-r.gaps:
-	case <-r.ctx.Done():
-		t.Fatal("the gap was not reported")
-	}
+	wait.Until(t, "the gap is reported", func() bool { return r.count.EventGaps() > 0 })
 	r.publish(many, 1)
 	r.awaitLedger("w", "the first is dead", func(found map[string]string, c cursor) bool {
 		return strings.HasSuffix(c.At.Name, eventID(many)) && len(c.Flight) == 0 && fmt.Sprint(idsIn(found, deadDir)) == fmt.Sprint([]string{eventID(0)})

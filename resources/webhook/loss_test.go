@@ -90,8 +90,8 @@ func TestEachEventIsDeliveredOrCountedAsLost(t *testing.T) {
 			r.awaitLedger("w", "the replay", func(_ map[string]string, c cursor) bool { return len(c.Answers) > 0 })
 			r.awaitSettled("w", 30)
 			r.expectLosses(31-len(rec.counts()), 0)
-			if err := h.awaitState(stateMissed); !strings.Contains(err.Error(), "lost 25 unread events") || len(r.gaps) != 1 {
-				t.Errorf("the status is %v, with %d gaps; want 25 lost events in one gap", err, len(r.gaps))
+			if err := h.awaitState(stateMissed); !strings.Contains(err.Error(), "lost 25 unread events") || r.count.EventGaps() != 1 {
+				t.Errorf("the status is %v, with %d gaps; want 25 lost events in one gap", err, r.count.EventGaps())
 			}
 		})
 	}

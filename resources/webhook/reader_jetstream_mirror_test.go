@@ -22,9 +22,7 @@ import (
 func TestMirrorThatCatchesUp(t *testing.T) {
 	t.Parallel()
 	s := newStreamFixture(t)
-	var gaps atomic.Int64
 	var isRefusing atomic.Bool
-	s.runner.env.Meter.Gaps = func() { gaps.Add(1) }
 	r := newReceiver(t, func(w http.ResponseWriter, req *http.Request) {
 		if req.Header.Get("Webhook-Id") == "waiting" && isRefusing.Load() {
 			w.WriteHeader(http.StatusConflict)
@@ -74,7 +72,7 @@ func TestMirrorThatCatchesUp(t *testing.T) {
 	})
 	whileStopped(func() error { return os.Rename(saved+"/ORDERS", streams+"/ORDERS") })
 	s.publish("new")
-	if posts := s.awaitPosts(2); fmt.Sprint(posts) != "map[delivered:1 kept:1 new:1 waiting:1]" || gaps.Load() != 0 {
-		t.Errorf("got %v and %d gaps; want each of the 4 messages once, and no gap", posts, gaps.Load())
+	if posts := s.awaitPosts(2); fmt.Sprint(posts) != "map[delivered:1 kept:1 new:1 waiting:1]" || s.count.EventGaps() != 0 {
+		t.Errorf("got %v and %d gaps; want each of the 4 messages once, and no gap", posts, s.count.EventGaps())
 	}
 }

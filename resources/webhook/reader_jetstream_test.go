@@ -291,8 +291,6 @@ func TestQuietWebhookRecoversWithoutAMessage(t *testing.T) {
 func TestLossDuringAPauseIsReportedOnce(t *testing.T) {
 	t.Parallel()
 	s := newStreamFixture(t)
-	var gaps atomic.Int64
-	s.runner.env.Meter.Gaps = func() { gaps.Add(1) }
 	s.setSource(s.nats.URL, `"stream": "ORDERS", "subjects": ["orders.eu"]`)
 	r := newReceiver(t, func(_ http.ResponseWriter, req *http.Request) { s.recordPost(req) })
 	end, _ := s.run(r.URL, "")
@@ -307,8 +305,8 @@ func TestLossDuringAPauseIsReportedOnce(t *testing.T) {
 	end()
 	s.run(r.URL, "")
 	s.publish("e2")
-	if s.awaitPosts(1); gaps.Load() != 1 {
-		t.Errorf("%d gaps were reported; want 1", gaps.Load())
+	if s.awaitPosts(1); s.count.EventGaps() != 1 {
+		t.Errorf("%d gaps were reported; want 1", s.count.EventGaps())
 	}
 }
 
@@ -369,7 +367,6 @@ func BenchmarkSources(b *testing.B) {
 	data := append(append([]byte{'"'}, bytes.Repeat([]byte{'x'}, 1022)...), '"')
 	b.Run("topics", func(b *testing.B) {
 		s := newNodeFixture(b)
-		s.runner.env.Meter.Lags = nil // nothing receives them here
 		p := eventlog.NewPublisher(s.store)
 		benchPublish(b, func() error {
 			return p.Publish(s.ctx, []events.Event{{Topic: "t", Data: data}})[0].Err
@@ -378,7 +375,6 @@ func BenchmarkSources(b *testing.B) {
 	})
 	b.Run("stream", func(b *testing.B) {
 		s := newStreamFixture(b)
-		s.runner.env.Meter.Lags = nil
 		benchPublish(b, func() error {
 			_, err := s.js.Publish(s.ctx, "orders.eu", data)
 			return err
@@ -435,8 +431,6 @@ func TestStreamThatHasLostItsEnd(t *testing.T) {
 			t.Run(fmt.Sprint(lost, early), func(t *testing.T) {
 				t.Parallel()
 				s := newStreamFixture(t)
-				var gaps atomic.Int64
-				s.runner.env.Meter.Gaps = func() { gaps.Add(1) }
 				r := newReceiver(t, func(_ http.ResponseWriter, req *http.Request) { s.recordPost(req) })
 				dir, saved := filepath.Join(s.nats.Options.StoreDir, "jetstream", "$G", "streams", "ORDERS", lost), t.TempDir()
 				whileStopped := func(change func() error) {
@@ -462,8 +456,8 @@ func TestStreamThatHasLostItsEnd(t *testing.T) {
 				s.awaitState(stateMissed)
 				s.awaitPosts(early)
 				s.publish(ids[early:]...)
-				if posts := s.awaitPosts(len(ids) - early); len(posts) != 13 || gaps.Load() != 1 {
-					t.Errorf("got %v and %d gaps; want each of the 13 messages once, and one gap", posts, gaps.Load())
+				if posts := s.awaitPosts(len(ids) - early); len(posts) != 13 || s.count.EventGaps() != 1 {
+					t.Errorf("got %v and %d gaps; want each of the 13 messages once, and one gap", posts, s.count.EventGaps())
 				}
 			})
 		}

@@ -3,19 +3,21 @@ package webhook
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
+	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
@@ -107,8 +109,6 @@ func TestFailuresAndLossesAreReported(t *testing.T) {
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	reported := &logBuffer{}
 	r.runner.env.Log = slog.New(slog.NewTextHandler(reported, nil))
-	attempts := make(chan string, 9)
-	r.runner.env.Meter.Attempts = func(result string, _ time.Duration) { attempts <- result }
 	answers := make(chan int, 9)
 	rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(<-answers) })
 	r.publish(0, 4)
@@ -117,9 +117,10 @@ func TestFailuresAndLossesAreReported(t *testing.T) {
 	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "the receiver answered 400") || !reported.has("the webhook is failing") {
 		t.Errorf("after one attempt in vain it shows %v", err)
 	}
-	if result := <-attempts; result != metrics.Attempt4xx {
-		t.Errorf("the meter recorded %s", result)
-	}
+	wait.UntilState(t, "one attempt is counted as 4xx", func() (bool, string) {
+		attempts := r.count.Counts("drm_delivery_attempts_total", "result")
+		return maps.Equal(attempts, map[string]int{metrics.Attempt4xx: 1}), fmt.Sprint(attempts)
+	})
 	answers <- http.StatusBadRequest
 	answers <- http.StatusBadRequest
 	answers <- http.StatusOK

@@ -101,7 +101,7 @@ func TestFullBuffer(t *testing.T) {
 			} else {
 				receive(t, ponged, "the ping was not answered")
 			}
-			if n := h.count.of(h.count.dropped, metrics.DropBufferFull); n != test.drops {
+			if n := h.count.Dropped()[metrics.DropBufferFull]; n != test.drops {
 				t.Errorf("%d dropped, want %d", n, test.drops)
 			}
 			open()
@@ -157,7 +157,7 @@ func TestBurstWhileSinkIsBlocked(t *testing.T) {
 		}
 		i = seq + 1
 	}
-	if n := h.count.of(h.count.dropped, metrics.DropBufferFull); n != burst-1000 {
+	if n := h.count.Dropped()[metrics.DropBufferFull]; n != burst-1000 {
 		t.Errorf("%d dropped, want all but 1000", n)
 	}
 }
@@ -183,7 +183,7 @@ func TestBlockedIsNotLate(t *testing.T) {
 		defer open()
 		h = startInMemory(t, dial, `, "buffer": {"max_messages": 1}, "handshake": [{"expect": "data == 'ok'", "timeout": "300ms"}]`, stdout)
 		time.Sleep(time.Second) // the sink's time for one message
-		if n := h.count.messages(); n != 2 {
+		if n := h.count.Received(); n != 2 {
 			t.Errorf("%d messages were read while the sink was blocked, want 2", n)
 		}
 		open()
@@ -216,7 +216,7 @@ func TestBlockedIsNotSilent(t *testing.T) {
 				t.Fatalf("event %d is %.20v, want %.20s", i, got, want)
 			}
 		}
-		if n := h.count.of(h.count.connects, metrics.ConnectOK); n != 1 {
+		if n := h.count.Connects()[metrics.ConnectOK]; n != 1 {
 			t.Errorf("connected %d times, want once", n)
 		}
 	})
@@ -232,7 +232,7 @@ func TestEndWhileSinkHangs(t *testing.T) {
 		h = startInMemory(t, serveInMemory(t, flood(50, closedChan(), ponged)), "", stdout)
 		receive(t, ponged, "the ping was not answered")
 		_ = h.stopPromptly(cluster.ErrTrustEnded)
-		if n := h.count.of(h.count.dropped, metrics.DropStopped); n != 50 {
+		if n := h.count.Dropped()[metrics.DropStopped]; n != 50 {
 			t.Errorf("%d counted as dropped, want 50", n)
 		}
 	})

@@ -431,8 +431,8 @@ func TestTLSTrouble(t *testing.T) {
 		t.Helper()
 		h := start(t, url, `, "tls": {`+tls+`}`)
 		h.awaitError(control.StateBackingOff, wantText)
-		if h.count.of(h.count.connects, metrics.ConnectFailed) != 1 {
-			t.Errorf("%s: counted as %v", tls, h.count.connects)
+		if h.count.Connects()[metrics.ConnectFailed] != 1 {
+			t.Errorf("%s: counted as %v", tls, h.count.Connects())
 		}
 	}
 	for tls, wantText := range map[string]string{

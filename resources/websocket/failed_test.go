@@ -64,7 +64,7 @@ func TestAcknowledgementsStayBeforeFailedMessages(t *testing.T) {
 	h := start(t, url, `, "filter": "data.skip == nil", "transform": "data.n + 1",
 		"reply": {"when": "true", "send": "ack ${data.id}", "after": "sink"}`)
 	got := receive(t, replies, "no acknowledgement")
-	wait.UntilState(t, "four messages", func() (bool, string) { return h.count.messages() == 4, "" })
+	wait.UntilState(t, "four messages", func() (bool, string) { return h.count.Received() == 4, "" })
 	h.stop(cluster.ErrMoving)
 	_ = h.awaitExit()
 	for reply := range replies {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/kindenv"
@@ -53,8 +54,8 @@ func TestHandshakeAnswers(t *testing.T) {
 			if !strings.Contains(c.Err.Error(), test.text) || strings.Contains(c.Err.Error(), "u:p") || strings.Contains(c.Err.Error(), "key=1") {
 				t.Errorf("error is %q, want %q", c.Err, test.text)
 			}
-			if h.count.of(h.count.connects, test.result) != 1 {
-				t.Errorf("counted as %v, want %s", h.count.connects, test.result)
+			if h.count.Connects()[test.result] != 1 {
+				t.Errorf("counted as %v, want %s", h.count.Connects(), test.result)
 			}
 			s := defaults()
 			pauses := s.Reconnect.Pauses(0)
@@ -162,10 +163,8 @@ func TestEndlessHandshake(t *testing.T) {
 // Without the operator's flag, a spec cannot reach the local machine under any name.
 func TestEgressGuard(t *testing.T) {
 	for _, host := range []string{"127.0.0.1", "localhost", "[::1]", "0.0.0.0"} {
-		var blocked string
-		egressGuard := &egress.Guard{Meter: metrics.Meter{Blocked: func(reason string) { blocked = reason }}}
-		c := newConfig()
-		c.Guard = egressGuard
+		count, c := metertest.New(), kindenv.Offline()
+		c.Guard.Meter = count.Meter
 		runner := New(kindenv.New(c))
 		claim := cluster.Claim{Spec: []byte(`{"url": "ws://` + host + `:1/"}`)}
 		got := make(chan error, 1)
@@ -180,8 +179,8 @@ func TestEgressGuard(t *testing.T) {
 			defer close(done)
 			_ = runner.Run(ctx, claim)
 		}()
-		if err := receive(t, got, "not refused"); !egress.IsBlocked(err) || blocked == "" {
-			t.Errorf("%s: %v, counted as %q", host, err, blocked)
+		if err := receive(t, got, "not refused"); !egress.IsBlocked(err) || count.Sum("drm_egress_blocked_total") == 0 {
+			t.Errorf("%s: %v, counted as %v", host, err, count.Counts("drm_egress_blocked_total", "reason"))
 		}
 		stop()
 		<-done

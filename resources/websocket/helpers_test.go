@@ -25,8 +25,8 @@ import (
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/leaktest"
 	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
@@ -120,54 +120,7 @@ type testRun struct {
 	conditions chan cluster.Condition
 	lines      chan map[string]any // events written to standard output
 	result     chan error
-	count      *counts
-}
-
-// counts records the calls of a Meter.
-type counts struct {
-	mu          sync.Mutex
-	connections map[string]int
-	connects    map[string]int
-	dropped     map[string]int
-	received    int
-	gaps        []time.Duration
-}
-
-func (c *counts) meter() metrics.Meter {
-	return metrics.Meter{
-		Connections: func(_, state string, n int) { c.add(c.connections, state, n) },
-		Connects:    func(_, result string) { c.add(c.connects, result, 1) },
-		Dropped:     func(_, reason string, n int) { c.add(c.dropped, reason, n) },
-		Missed: func(_ string, length time.Duration) {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.gaps = append(c.gaps, length)
-		},
-		Received: func(string) {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.received++
-		},
-	}
-}
-
-func (c *counts) add(to map[string]int, key string, n int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	to[key] += n
-}
-
-// messages returns the number of received messages.
-func (c *counts) messages() int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.received
-}
-
-func (c *counts) of(from map[string]int, key string) int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return from[key]
+	count      *metertest.Series
 }
 
 // writerFunc adapts a function to io.Writer.
@@ -209,13 +162,13 @@ func launch(t *testing.T, s setup) *testRun {
 		conditions: make(chan cluster.Condition, 10_000),
 		lines:      make(chan map[string]any, 10_000),
 		result:     make(chan error, 1),
-		count:      &counts{connections: map[string]int{}, connects: map[string]int{}, dropped: map[string]int{}},
+		count:      metertest.New(),
 	}
 	if s.stdout == nil {
 		s.stdout = h.handleLine
 	}
 	c := newConfig()
-	c.Stdout, c.Meter, c.Log = s.stdout, h.count.meter(), cmp.Or(s.log, c.Log)
+	c.Stdout, c.Meter, c.Log = s.stdout, h.count.Meter, cmp.Or(s.log, c.Log)
 	if c.Book = s.book; c.Book == nil {
 		c.Book = statetest.Run(t, state.EmptyStore{})
 	}
@@ -260,10 +213,8 @@ func launch(t *testing.T, s setup) *testRun {
 		if err := h.runner.env.Sinks.Close(context.Background()); err != nil {
 			t.Error(err)
 		}
-		for state, n := range h.count.connections {
-			if n != 0 {
-				t.Errorf("%d connections left in state %s", n, state)
-			}
+		for state, n := range h.count.Counts("drm_connections", "state") {
+			t.Errorf("%d connections left in state %s", n, state)
 		}
 	})
 	return h

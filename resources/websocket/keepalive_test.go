@@ -124,7 +124,7 @@ func TestIdleTimeoutWithMessagePongs(t *testing.T) {
 			})
 			h := start(t, url, `, "idle_timeout": "500ms", "ping": {"type": "message", "message": "ping", "pong": "`+is+`", "interval": "100ms", "timeout": "10s"}`)
 			h.awaitError(control.StateSilent, "idle_timeout")
-			if n := h.count.messages(); n > 0 {
+			if n := h.count.Received(); n > 0 {
 				t.Errorf("%d pongs counted as received", n)
 			}
 		})
@@ -190,7 +190,7 @@ func TestSilentHandshake(t *testing.T) {
 	defer listener.Close()
 	h := start(t, "ws://"+listener.Addr().String(), `, "handshake_timeout": "100ms"`)
 	h.awaitError(control.StateBackingOff, "handshake_timeout")
-	if n := h.count.of(h.count.connects, metrics.ConnectFailed); n < 1 {
+	if n := h.count.Connects()[metrics.ConnectFailed]; n < 1 {
 		t.Error("the attempt was not counted")
 	}
 }

@@ -105,7 +105,7 @@ func TestSkippedMessageCostsNoOthers(t *testing.T) {
 			if first, second := receive(t, acks, "no ack"), receive(t, acks, "no second ack"); first != "1" || second != "3" {
 				t.Errorf("acknowledged %s and %s, want 1 and 3", first, second)
 			}
-			if n := h.count.of(h.count.dropped, c.metric); n != 1 {
+			if n := h.count.Dropped()[c.metric]; n != 1 {
 				t.Errorf("%d messages counted as %s, want 1", n, c.metric)
 			}
 		})
@@ -175,7 +175,7 @@ func TestSkippedMessagesLeaveNothingBehind(t *testing.T) {
 		return len(sent) > 0
 	})
 	runtime.ReadMemStats(&after)
-	if got := h.count.of(h.count.dropped, metrics.DropTooBig); got != count || after.StackInuse > before.StackInuse+8<<20 {
+	if got := h.count.Dropped()[metrics.DropTooBig]; got != count || after.StackInuse > before.StackInuse+8<<20 {
 		t.Errorf("want %d skipped messages and small stacks, got %d and %d MiB", count, got, after.StackInuse>>20)
 	}
 }
@@ -307,7 +307,7 @@ func TestFilterTransformID(t *testing.T) {
 			t.Errorf("the sink got %s, want %s", got, want)
 		}
 	}
-	if n := h.count.of(h.count.dropped, metrics.DropExpression); n != 1 {
+	if n := h.count.Dropped()[metrics.DropExpression]; n != 1 {
 		t.Errorf("%d counted as dropped, want the one that is no object", n)
 	}
 	h.awaitState(control.StateConnected)

@@ -177,7 +177,7 @@ func TestAnotherNodeResumes(t *testing.T) {
 	}
 	receive(t, lines, "nothing received")
 	g.more <- 2
-	wait.Until(t, "six messages", func() bool { return first.count.messages() == 6 })
+	wait.Until(t, "six messages", func() bool { return first.count.Received() == 6 })
 	first.stop(cluster.ErrMoving)
 	_ = first.awaitExit()
 	close(stuck)
@@ -191,8 +191,8 @@ func TestAnotherNodeResumes(t *testing.T) {
 			t.Errorf("received %v, want %s", e, want)
 		}
 	}
-	if len(second.count.gaps) > 0 {
-		t.Errorf("%d gaps reported", len(second.count.gaps))
+	if gaps := second.count.Sum("drm_gaps_total"); gaps > 0 {
+		t.Errorf("%v gaps reported", gaps)
 	}
 }
 
@@ -471,10 +471,8 @@ func TestGaps(t *testing.T) {
 			t.Errorf("received %v", e)
 		}
 	}
-	h.count.mu.Lock()
-	defer h.count.mu.Unlock()
-	if len(h.count.gaps) < 2 {
-		t.Errorf("%d gaps counted", len(h.count.gaps))
+	if gaps := h.count.Sum("drm_gaps_total"); gaps < 2 {
+		t.Errorf("%v gaps counted", gaps)
 	}
 }
 

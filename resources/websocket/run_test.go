@@ -1,6 +1,7 @@
 package websocket
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -166,7 +167,7 @@ func TestNothingIsSentOnceFenced(t *testing.T) {
 	if len(h.lines) != 0 {
 		t.Errorf("the sink got %v", <-h.lines)
 	}
-	if n := h.count.of(h.count.dropped, metrics.DropStopped); n != 1 {
+	if n := h.count.Dropped()[metrics.DropStopped]; n != 1 {
 		t.Errorf("%d counted as dropped, want the one that came late", n)
 	}
 }
@@ -180,13 +181,17 @@ func TestPanicEndsTheConnection(t *testing.T) {
 		_ = readUntilClosed(conn)
 	})
 	c := newConfig()
-	c.Meter = metrics.Meter{Received: func(string) { panic("flaky") }}
+	c.Log = slog.New(slog.NewTextHandler(writerFunc(func(line []byte) {
+		if bytes.Contains(line, []byte("messages lost")) { // the filter fails
+			panic("flaky")
+		}
+	}), nil))
 	runner := New(kindenv.New(c))
 	panicked := make(chan any, 1)
 	go func() {
 		defer func() { panicked <- recover() }()
 		_ = runner.Run(t.Context(), cluster.Claim{
-			Key: cluster.Key{Kind: Kind, ID: "feed"}, Spec: json.RawMessage(`{"url": "` + url + `"}`), Epoch: 77,
+			Key: cluster.Key{Kind: Kind, ID: "feed"}, Spec: json.RawMessage(`{"url": "` + url + `", "filter": "int(data) > 0"}`), Epoch: 77,
 			Held: t.Context(), Report: func(cluster.Condition) {},
 		})
 	}()
@@ -219,7 +224,7 @@ func TestMoveReportsEveryLoss(t *testing.T) {
 	})
 	begun := time.Now()
 	h := start(t, url, `, "sink": {"type": "stdout", "batch": {"linger": "30s"}}`)
-	wait.Until(t, "two messages", func() bool { return h.count.messages() == 2 })
+	wait.Until(t, "two messages", func() bool { return h.count.Received() == 2 })
 	h.stop(cluster.ErrMoving)
 	if until := h.completeUntil(); until.Before(begun) || len(h.lines) != 2 {
 		t.Errorf("%d of 2 messages came, and it is complete until %s; it began at %s", len(h.lines), until, begun)
@@ -231,7 +236,7 @@ func TestMoveReportsEveryLoss(t *testing.T) {
 	stdout, open := blockedStdout(&full)
 	defer open()
 	full = startWith(t, url, "", stdout, nil)
-	wait.Until(t, "two messages", func() bool { return full.count.messages() == 2 })
+	wait.Until(t, "two messages", func() bool { return full.count.Received() == 2 })
 	received := time.Now()
 	full.stop(cluster.ErrMoving)
 	if until := full.completeUntil(); until.Before(begun) || until.After(received) {

@@ -35,7 +35,7 @@ func TestPausesBetweenAndWithinMessages(t *testing.T) {
 		}
 	}
 	h.awaitState(control.StateConnected)
-	if n := h.count.messages(); n != 5 {
+	if n := h.count.Received(); n != 5 {
 		t.Errorf("%d messages counted, want 5", n)
 	}
 }

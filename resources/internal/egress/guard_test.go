@@ -2,12 +2,15 @@ package egress
 
 import (
 	"errors"
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/metrics"
 )
 
@@ -98,10 +101,11 @@ func TestGuardAtDial(t *testing.T) {
 	}
 	defer listener.Close()
 	_, port, _ := net.SplitHostPort(listener.Addr().String())
-	var counted []string
-	g := &Guard{Meter: metrics.Meter{Blocked: func(reason string) { counted = append(counted, reason) }}}
+	count := metertest.New()
+	g := &Guard{Meter: count.Meter}
 	_, err = g.Dialer(Network{}).Dial("tcp", net.JoinHostPort("localhost", port))
 	var blocked *BlockedError
+	counted := count.Counts("drm_egress_blocked_total", "reason")
 	if !errors.As(err, &blocked) || !strings.Contains(err.Error(), "--egress-allow-loopback") || len(counted) == 0 {
 		t.Errorf("error %v, counted %v", err, counted)
 	}
@@ -147,9 +151,10 @@ func TestNetworkNarrows(t *testing.T) {
 		{Network{AllowCIDRs: prefix("0.0.0.0/0")}, "127.0.0.1:443", metrics.BlockLoopback},
 		{Network{AllowCIDRs: prefix("169.254.0.0/16")}, "169.254.169.254:80", metrics.BlockMetadata},
 	} {
-		var got string
-		egressGuard.Meter.Blocked = func(reason string) { got = reason }
+		count := metertest.New()
+		egressGuard.Meter = count.Meter
 		err := egressGuard.checkAddress("tcp4", test.address, &test.n)
+		got := strings.Join(slices.Sorted(maps.Keys(count.Counts("drm_egress_blocked_total", "reason"))), " ")
 		if got != test.want || (err == nil) != (test.want == "") || IsBlocked(err) != (test.want != "") {
 			t.Errorf("%s with %+v: %q, %v, want %q", test.address, test.n, got, err, test.want)
 		}

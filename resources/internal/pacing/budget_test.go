@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/specs"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/metrics"
 )
 
@@ -130,8 +131,8 @@ func TestConnectLimitOfARestart(t *testing.T) {
 // not use up a token.
 func TestConnectBudgetWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var throttled time.Duration
-		b := NewBudgets(func() int { return 0 }, metrics.Meter{Throttled: func(d time.Duration) { throttled += d }})
+		count := metertest.New()
+		b := NewBudgets(func() int { return 0 }, count.Meter)
 		time.Sleep(time.Hour)
 		limit := ConnectLimit{Rate: specs.Rate{N: 1, Per: time.Minute}, Burst: 2}
 		unexpected := func(error) { t.Error("had to wait") }
@@ -160,8 +161,8 @@ func TestConnectBudgetWaiters(t *testing.T) {
 		if took := time.Since(began); took != 59*time.Second {
 			t.Errorf("waited %s, want 59s", took)
 		}
-		if throttled != time.Minute {
-			t.Errorf("%s counted as waited, want 1m", throttled)
+		if throttled := count.Sum("drm_connect_throttled_seconds_total"); throttled != 60 {
+			t.Errorf("%v s counted as waited, want 60", throttled)
 		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/kindenv"
@@ -44,8 +45,8 @@ func TestPackedItemsArriveUnchanged(t *testing.T) {
 func TestFeedWithoutBufferQueuesALongListInParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const count = 5 * FlushCount
-		dropped := 0
-		meter := metrics.Meter{Dropped: func(_, _ string, n int) { dropped += n }}
+		series := metertest.New()
+		meter := series.Meter
 		hang := func(ctx context.Context, _ sink.Message) error { <-ctx.Done(); return ctx.Err() }
 		env := newEnv(meter, sink.Output{Receive: hang})
 		ctx, stop := context.WithCancel(t.Context())
@@ -61,8 +62,8 @@ func TestFeedWithoutBufferQueuesALongListInParts(t *testing.T) {
 		stop()
 		synctest.Wait()
 		f.CloseBuffer(nil)
-		if _ = f.Close(nil); dropped != count {
-			t.Errorf("want all %d items counted as lost, got %d", count, dropped)
+		if _ = f.Close(nil); series.Lost() != count {
+			t.Errorf("want all %d items counted as lost, got %d", count, series.Lost())
 		}
 	})
 }
@@ -89,8 +90,8 @@ func TestItemsAreLimitedTogether(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, `{"items": "data", "`+field+`": "repeat('a', data)"}`, cluster.Claim{})
 			list := func(n int) string { return "[50000" + strings.Repeat(",50000", n-1) + "]" }
-			if got := r.send(list(400)); got != "gap" || r.dropped[metrics.DropExpression] != 1 {
-				t.Errorf("%s makes 20 MB: got %.20q and the losses %v; want only a gap, and one loss", field, got, r.dropped)
+			if got := r.send(list(400)); got != "gap" || r.count.Dropped()[metrics.DropExpression] != 1 {
+				t.Errorf("%s makes 20 MB: got %.20q and the losses %v; want only a gap, and one loss", field, got, r.count.Dropped())
 			}
 			r.expectError("items, transform and id make more than 16 MiB of a message of 2401 bytes")
 			data := []byte(list(400) + strings.Repeat(" ", 300<<10))

@@ -16,6 +16,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/expr"
@@ -36,20 +37,20 @@ type rig struct {
 	*Feed
 	t     *testing.T
 	rules Rules[testEnv]
+	count *metertest.Series
 
 	mu        sync.Mutex
 	received  []sink.Message
-	dropped   map[string]int
 	condition cluster.Condition
 }
 
 func newRig(t *testing.T, rules string, c cluster.Claim) *rig {
 	t.Helper()
-	r := &rig{t: t, dropped: map[string]int{}}
+	r := &rig{t: t, count: metertest.New()}
 	if err := specs.Decode([]byte(rules), &r.rules); err != nil {
 		t.Fatal(err)
 	}
-	meter := metrics.Meter{Dropped: func(_, reason string, n int) { r.dropped[reason] += n }}
+	meter := r.count.Meter
 	env := newEnv(meter, sink.Output{Receive: r.receive})
 	env.Book = statetest.Run(t, state.EmptyStore{})
 	c.Key, c.Epoch, c.Held = cluster.Key{Kind: "test", ID: "a"}, 7, t.Context()
@@ -136,8 +137,8 @@ func TestRules(t *testing.T) {
 					t.Errorf("the sink got %s, want %s", got, test.want)
 				}
 				r.expectError(test.status)
-				if lost := r.dropped[metrics.DropExpression] + r.dropped[metrics.DropRefused]; lost != strings.Count(test.want, "gap") {
-					t.Errorf("counted %v as dropped, want one for each gap", r.dropped)
+				if lost := r.count.Dropped()[metrics.DropExpression] + r.count.Dropped()[metrics.DropRefused]; lost != strings.Count(test.want, "gap") {
+					t.Errorf("counted %v as dropped, want one for each gap", r.count.Dropped())
 				}
 			})
 		})
@@ -173,7 +174,7 @@ func TestDefaultBufferHoldsABurst(t *testing.T) {
 		}
 		r.mu.Unlock()
 		if synctest.Wait(); len(r.received) != 50_000 {
-			t.Errorf("the sink got %d of 50,000 messages, and %v were dropped", len(r.received), r.dropped)
+			t.Errorf("the sink got %d of 50,000 messages, and %v were dropped", len(r.received), r.count.Dropped())
 		}
 	})
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/specs"
-	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
@@ -58,7 +58,7 @@ type movingFeed struct {
 	sink           atomic.Pointer[sinkState]
 	condition      atomic.Pointer[cluster.Condition]
 	read, accepted atomic.Int64
-	dropped        atomic.Int64
+	count          *metertest.Series
 	messages       []sink.Message // that the sink receive has accepted
 	reader         sync.WaitGroup
 	stop           func() // ends the run, and waits for it
@@ -76,7 +76,8 @@ func (f *movingFeed) open(t *testing.T, config Config, to string, state sinkStat
 	if err := specs.Decode([]byte(`{"retry": {"max": "1s", "give_up": "5s"}, `+to+`}`), &config.Sink); err != nil {
 		t.Fatal(err)
 	}
-	meter := metrics.Meter{Dropped: func(_, _ string, n int) { f.dropped.Add(int64(n)) }}
+	f.count = metertest.New()
+	meter := f.count.Meter
 	env := newEnv(meter, sink.Output{})
 	env.Sinks = sink.NewSet(sink.Options{
 		ReceiveBatch: func(ctx context.Context, batch []sink.Message) error {

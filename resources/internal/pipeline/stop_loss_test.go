@@ -23,7 +23,7 @@ func TestTheNextRunShowsWhatAStopHasLost(t *testing.T) {
 		if err := f.condition.Load().Err; err != nil {
 			t.Errorf("want no error after %s, got %v", troubleDuration, err)
 		}
-		if f.stopByPlan(); f.dropped.Load() != 0 || f.guard.TakeLost() != 0 {
+		if f.stopByPlan(); f.count.Lost() != 0 || f.guard.TakeLost() != 0 {
 			t.Error("want the loss counted and passed on once, but the second run has done that again")
 		}
 	})

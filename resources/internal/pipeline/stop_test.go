@@ -50,7 +50,7 @@ func TestAPlannedStopDeliversWhileTheSinkAccepts(t *testing.T) {
 			time.Sleep(c.stopAfter)
 			f.sink.Store(&c.after)
 			took := f.stopByPlan()
-			if got, lost := f.accepted.Load(), f.dropped.Load(); got != c.want || got+lost != int64(c.messages) || took > c.wantWithin {
+			if got, lost := f.accepted.Load(), int64(f.count.Lost()); got != c.want || got+lost != int64(c.messages) || took > c.wantWithin {
 				t.Errorf("%s: want %d messages within %s, and the others counted; got %d in %s, and %d counted", name, c.want, c.wantWithin, got, took, lost)
 			}
 		})
@@ -126,8 +126,8 @@ func TestAnEditOfTheSinkKeepsTheBuffer(t *testing.T) {
 			for n := range 40 {
 				want = append(want, strconv.Itoa(n+1))
 			}
-			if want = slices.Insert(want, 20, "gap"); !slices.Equal(got, want) || len(old.messages) > 4 || old.dropped.Load() > 0 || took > 500*time.Millisecond {
-				t.Errorf("%s: want %v at the new sink; got %v, %d of them at the old one, %d dropped, and a stop of %s", name, want, got, len(old.messages), old.dropped.Load(), took)
+			if want = slices.Insert(want, 20, "gap"); !slices.Equal(got, want) || len(old.messages) > 4 || old.count.Lost() > 0 || took > 500*time.Millisecond {
+				t.Errorf("%s: want %v at the new sink; got %v, %d of them at the old one, %d dropped, and a stop of %s", name, want, got, len(old.messages), old.count.Lost(), took)
 			}
 			if from := f.FindGapBefore(cluster.Claim{Change: cluster.ChangeRenewed}).From; !from.Equal(stoppedAt) || f.Settled() != f.Position() {
 				t.Errorf("%s: want a gap from the stop, and all settled; got %s, and %d of %d", name, from, f.Settled(), f.Position())
@@ -142,8 +142,8 @@ func TestABufferThatNoRunTakesIsCounted(t *testing.T) {
 		f.startReading(40, 0)
 		synctest.Sleep(time.Second)
 		f.stopForEdit().Discard()
-		if from := f.condition.Load().Complete; f.dropped.Load() != 40 || !from.IsZero() {
-			t.Errorf("want 40 dropped, and a gap that covers them; got %d, and one from %s", f.dropped.Load(), from)
+		if from := f.condition.Load().Complete; f.count.Lost() != 40 || !from.IsZero() {
+			t.Errorf("want 40 dropped, and a gap that covers them; got %d, and one from %s", f.count.Lost(), from)
 		}
 	})
 }

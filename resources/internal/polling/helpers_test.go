@@ -8,13 +8,12 @@ import (
 	"net/url"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
-	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/stream"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
@@ -65,21 +64,15 @@ func decodeSpec(t *testing.T, to, fields string) *Spec {
 	return &s
 }
 
-// open returns a Loop for a test server, and the counts that it reports to the meter.
-func open(t *testing.T, to, fields string) (*Loop, map[string]int) {
+// open returns a Loop for a test server, and a function that returns its requests by kind and result.
+func open(t *testing.T, to, fields string) (*Loop, func() map[string]int) {
 	t.Helper()
-	results := map[string]int{}
-	var mu sync.Mutex
+	count := metertest.New()
 	c := kindenv.Offline()
 	c.Guard.AllowLoopback, c.WorkingNodes, c.Agent = true, func() int { return 2 }, "drm/test"
 	c.Book = statetest.Run(t, state.EmptyStore{})
-	c.Meter = metrics.Meter{
-		Polls: func(kind, result string, _ time.Duration) {
-			mu.Lock()
-			defer mu.Unlock()
-			results[kind+" "+result]++
-		},
-	}
+	c.Meter = count.Meter
+	results := func() map[string]int { return count.Counts("drm_poll_requests_total", "kind", "result") }
 	env := kindenv.New(c)
 	t.Cleanup(env.Clients.Close)
 	return newLoop(t.Context(), env, decodeSpec(t, to, fields), claim("a")), results

@@ -60,8 +60,8 @@ func TestValidators(t *testing.T) {
 		if h := s.lastHeader(); h.Get("If-None-Match") != test.back.ETag || h.Get("If-Modified-Since") != test.back.LastModified || h.Get("drm-fence") != "41" {
 			t.Errorf("%s: the second request had %v", name, h)
 		}
-		if results["http_poll 2xx"]+results["http_poll 304"] != 2 {
-			t.Errorf("%s: counted %v", name, results)
+		if results()["http_poll 2xx"]+results()["http_poll 304"] != 2 {
+			t.Errorf("%s: counted %v", name, results())
 		}
 	}
 }
@@ -178,8 +178,8 @@ func TestBodies(t *testing.T) {
 				t.Errorf("%+v, %v", a, err)
 			case test.wantText != "" && (err == nil || !strings.Contains(err.Error(), test.wantText) || strings.Contains(err.Error(), "secret")):
 				t.Errorf("%v; want %s", err, test.wantText)
-			case test.wantText != "" && results["http_poll failed"] != 1:
-				t.Errorf("counted %v", results)
+			case test.wantText != "" && results()["http_poll failed"] != 1:
+				t.Errorf("counted %v", results())
 			}
 		})
 	}
@@ -217,8 +217,8 @@ func TestRefused(t *testing.T) {
 		p, results := open(t, s.URL, `, "success_status": ["200", "304"]`)
 		_, err := p.Ask(t.Context(), Question{URL: s.URL})
 		var why *Trouble
-		if !errors.As(err, &why) || why.State != test.state || why.Asked != test.asked || results["http_poll "+test.count] != 1 {
-			t.Errorf("%d %v: %+v, counted %v", test.status, test.header, why, results)
+		if !errors.As(err, &why) || why.State != test.state || why.Asked != test.asked || results()["http_poll "+test.count] != 1 {
+			t.Errorf("%d %v: %+v, counted %v", test.status, test.header, why, results())
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/specs"
-	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 )
 
 // makeMessages returns one message for each of the data.
@@ -186,9 +186,9 @@ func TestNamelessMessage(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var topics []string
-			owner, dropped := &gatedStdout{dropped: map[string]int{}}, 0
+			owner, count := &gatedStdout{dropped: map[string]int{}}, metertest.New()
 			set := NewSet(Options{
-				Meter: metrics.Meter{Dropped: func(_, _ string, n int) { dropped += n }},
+				Meter: count.Meter,
 				Publish: func(_ context.Context, all []events.Event) []events.Receipt {
 					for _, e := range all {
 						if e.Type == "a" || e.Type == "b" {
@@ -206,7 +206,7 @@ func TestNamelessMessage(t *testing.T) {
 			if err := errors.Join(b.Push(ctx, `{"s":"a"}`), b.Push(ctx, `{}`), b.Push(ctx, `{"s":"b"}`), b.Push(ctx, `pong`), b.Flush()); err != nil {
 				t.Fatal(err)
 			}
-			if got := fmt.Sprintf("%v, %d dropped, settled to %d", topics, dropped, owner.sent.Load()); got != want {
+			if got := fmt.Sprintf("%v, %d dropped, settled to %d", topics, count.Lost(), owner.sent.Load()); got != want {
 				t.Errorf("published to %s, want %s", got, want)
 			}
 		})

@@ -13,6 +13,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/metrics"
 )
 
@@ -23,12 +24,13 @@ type pickySink struct {
 	broken, down, rejectsGaps bool // guarded by mu
 	attempts                  int
 	accepted, gapSeqs         []string
+	count                     *metertest.Series
 }
 
 func newPickySink(t *testing.T, fields string, spec *BufferSpec) *pickySink {
 	t.Helper()
-	p := &pickySink{gatedStdout: &gatedStdout{dropped: map[string]int{}}}
-	set := NewSet(Options{Publish: p.publish, Meter: metrics.Meter{Dropped: func(_, reason string, n int) { p.Dropped(reason, n) }}})
+	p := &pickySink{gatedStdout: &gatedStdout{dropped: map[string]int{}}, count: metertest.New()}
+	set := NewSet(Options{Publish: p.publish, Meter: p.count.Meter})
 	p.buffer.Open(set, readSpec(t, `{"type": "event", "topic": "t"`+fields+`}`), spec, cluster.Claim{Held: t.Context()}, newIdleCache(), p)
 	p.buffer.Show(cluster.Condition{State: control.StateConnected})
 	return p
@@ -118,7 +120,7 @@ func TestRejections(t *testing.T) {
 						p.playStep(t, step)
 					}
 					synctest.Wait()
-					got, lost := strings.Join(p.accepted, " "), p.dropped[metrics.DropRefused]
+					got, lost := strings.Join(p.accepted, " "), p.count.Dropped()[metrics.DropRefused]
 					if got != test.want || lost != test.lost || p.sent.Load() != test.settled {
 						t.Errorf("the sink has %q, %d are lost and %d settled; want %q, %d and %d", got, lost, p.sent.Load(), test.want, test.lost, test.settled)
 					}

@@ -24,6 +24,7 @@ import (
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/testing/leaktest"
 	"github.com/drm-cluster/drm/internal/testing/long"
+	"github.com/drm-cluster/drm/internal/testing/metertest"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/natsconn"
@@ -126,14 +127,8 @@ func (l *lineRecorder) Write(b []byte) (int, error) {
 // When many resources write concurrently, each batch is one write and lines do not interleave.
 func TestStdoutLinesDoNotMix(t *testing.T) {
 	out := &lineRecorder{t: t, ids: map[string]int{}}
-	var sent int
-	set := NewSet(Options{Stdout: out, Meter: metrics.Meter{Sent: func(sink string, _ time.Duration, ok bool) {
-		out.mu.Lock()
-		defer out.mu.Unlock()
-		if sink == metrics.SinkStdout && ok {
-			sent++
-		}
-	}}})
+	count := metertest.New()
+	set := NewSet(Options{Stdout: out, Meter: count.Meter})
 	var senders sync.WaitGroup
 	for range 20 {
 		senders.Go(func() {
@@ -143,6 +138,7 @@ func TestStdoutLinesDoNotMix(t *testing.T) {
 		})
 	}
 	senders.Wait()
+	sent := count.Counts("drm_sink_send_duration_seconds_count", "sink")[metrics.SinkStdout] - int(count.Sum("drm_sink_errors_total"))
 	if out.calls != 20 || out.ids["7-50"] != 20 || sent != 20 {
 		t.Errorf("%d writes, %d of the last message, %d counted; want 20 each", out.calls, out.ids["7-50"], sent)
 	}
