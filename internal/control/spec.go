@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
@@ -15,6 +14,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -250,12 +250,6 @@ func (e *InvalidSpecError) Error() string {
 	return "invalid spec: " + strings.Join(messages, "; ")
 }
 
-// specError is a *specs.SpecError, which this package can't import. Its JSON has the place of the mistake.
-type specError interface {
-	error
-	Says() string
-}
-
 // sharedField matches the field that an error of cluster.ReadShared begins with.
 var sharedField = regexp.MustCompile(`^(paused|weight|requires|prefers)\b`)
 
@@ -269,10 +263,8 @@ func newInvalidSpecError(err error) *InvalidSpecError {
 	for _, err := range all {
 		m := Mistake{Message: strings.TrimPrefix(err.Error(), "read spec: ")}
 		m.Field = sharedField.FindString(m.Message)
-		if located, ok := errors.AsType[specError](err); ok {
-			place, _ := json.Marshal(located) // strings and numbers always encode
-			_ = json.Unmarshal(place, &m)     // and decode
-			m.Message = located.Says()
+		if e, ok := errors.AsType[*specs.SpecError](err); ok {
+			m = Mistake{Field: cmp.Or(e.Field, m.Field), Line: e.Line, Column: e.Column, Message: e.Says()}
 		}
 		invalid.Mistakes = append(invalid.Mistakes, m)
 	}
