@@ -134,11 +134,11 @@ func (n *rigNode) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Durati
 	return granted, err
 }
 
-func (n *rigNode) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) error {
+func (n *rigNode) Renew(ctx context.Context, ids []cluster.LeaseID, urgency cluster.Urgency, ack func(cluster.Ack)) error {
 	if n.refuseRenewals.Load() {
 		return errUnknown
 	}
-	return n.Client.Renew(ctx, ids, ack)
+	return n.Client.Renew(ctx, ids, urgency, ack)
 }
 
 func (n *rigNode) Revoke(ctx context.Context, id cluster.LeaseID) error {
@@ -258,12 +258,12 @@ func (w *faultyStore) Revoke(ctx context.Context, id cluster.LeaseID) error {
 	return w.Store.Revoke(ctx, id)
 }
 
-func (w *faultyStore) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) error {
+func (w *faultyStore) Renew(ctx context.Context, ids []cluster.LeaseID, urgency cluster.Urgency, ack func(cluster.Ack)) error {
 	w.mu.Lock()
 	f := w.renew
 	w.mu.Unlock()
 	if f == nil {
-		return w.Store.Renew(ctx, ids, ack)
+		return w.Store.Renew(ctx, ids, urgency, ack)
 	}
 	var kept []cluster.LeaseID
 	for _, id := range ids {
@@ -271,7 +271,7 @@ func (w *faultyStore) Renew(ctx context.Context, ids []cluster.LeaseID, ack func
 			kept = append(kept, id)
 		}
 	}
-	return w.Store.Renew(ctx, kept, ack)
+	return w.Store.Renew(ctx, kept, urgency, ack)
 }
 
 // intercept holds back the first request with an op that matches which, and returns an unknown outcome to its caller.

@@ -27,7 +27,7 @@ type Store interface {
 	//
 	// An ack may come from a deposed leader, however long ago it was deposed. The exception is a leader whose successor
 	// had served this Store a Commit or a Batch.Fresh before the call.
-	Renew(ctx context.Context, ids []LeaseID, ack func(Ack)) error
+	Renew(ctx context.Context, ids []LeaseID, urgency Urgency, ack func(Ack)) error
 
 	// Revoke deletes a lease and its keys. It is not an error if the lease doesn't exist.
 	Revoke(ctx context.Context, id LeaseID) error
@@ -69,6 +69,13 @@ var (
 func isUnknownOutcome(err error) bool {
 	return err != nil && !errors.Is(err, ErrRefused) && !errors.Is(err, ErrLeaseNotFound)
 }
+
+// Urgency says whether a resource or a lock depends on the leases of a renewal. While one does, package lease replaces
+// silent connections to etcd in a hurry, which costs etcd more handshakes.
+type Urgency bool
+
+// The values of Urgency.
+const HighUrgency, LowUrgency Urgency = true, false
 
 // Ack is the response to one renewal. SentAt is a time before the request was sent. A TTL of 0 or less means that the
 // lease no longer exists.

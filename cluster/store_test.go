@@ -149,7 +149,7 @@ type retryingStore struct {
 	late time.Duration
 }
 
-func (s *retryingStore) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) error {
+func (s *retryingStore) Renew(ctx context.Context, ids []cluster.LeaseID, urgency cluster.Urgency, ack func(cluster.Ack)) error {
 	s.mu.Lock()
 	late := s.late
 	s.mu.Unlock()
@@ -160,7 +160,7 @@ func (s *retryingStore) Renew(ctx context.Context, ids []cluster.LeaseID, ack fu
 		case <-time.After(late):
 		}
 	}
-	return s.Store.Renew(ctx, ids, ack)
+	return s.Store.Renew(ctx, ids, urgency, ack)
 }
 
 // A node's watch is silent, and its renewals succeed late in their rounds. It must have stopped its runner when others

@@ -209,7 +209,7 @@ func (t *term) renewAll(ctx context.Context, began Instant) {
 	ctx, cancel := context.WithTimeout(ctx, t.timing.window-t.timing.stop)
 	defer cancel()
 	// A missing response shows in the deadlines, and the next round is the retry.
-	_ = t.cfg.Store.Renew(ctx, ids, func(a Ack) {
+	_ = t.cfg.Store.Renew(ctx, ids, HighUrgency, func(a Ack) {
 		if l := byID[a.Lease]; l != nil {
 			a.SentAt = min(a.SentAt, began) // Renew may have retried after the node stopped passing checkLiveness
 			a.SentAt = min(a.SentAt, l.latestAnchor(freshAt, t.timing))

@@ -113,12 +113,12 @@ func (l *link) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Duration)
 }
 
 // Renew implements cluster.Store.
-func (l *link) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) error {
+func (l *link) Renew(ctx context.Context, ids []cluster.LeaseID, urgency cluster.Urgency, ack func(cluster.Ack)) error {
 	for _, id := range ids {
 		l.leases.Store(id, true)
 	}
 	return l.sendRequest(ctx, func(ctx context.Context) error {
-		return l.client.Renew(ctx, ids, func(a cluster.Ack) {
+		return l.client.Renew(ctx, ids, urgency, func(a cluster.Ack) {
 			l.awaitResume()
 			ack(a)
 		})

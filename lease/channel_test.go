@@ -39,7 +39,7 @@ func openBalanced(t *testing.T, first string) (*Store, *balancer) {
 
 func renewOnce(t *testing.T, s *Store, id cluster.LeaseID) {
 	t.Helper()
-	if err := s.Renew(testContext(t), []cluster.LeaseID{id}, func(cluster.Ack) {}); err != nil {
+	if err := s.Renew(testContext(t), []cluster.LeaseID{id}, cluster.HighUrgency, func(cluster.Ack) {}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/base/urgency"
 )
 
 // errAbandoned ends a stream that was silent for too long.
@@ -40,11 +39,11 @@ func (s *Store) shortestTTL() time.Duration {
 }
 
 // Renew renews leases once. See cluster.Store.
-func (s *Store) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) (err error) {
+func (s *Store) Renew(ctx context.Context, ids []cluster.LeaseID, urgency cluster.Urgency, ack func(cluster.Ack)) (err error) {
 	if len(ids) == 0 {
 		return nil
 	}
-	if !urgency.IsLow(ctx) {
+	if urgency == cluster.HighUrgency {
 		s.heldAt.Store(int64(Boottime()))
 	}
 	began := time.Now()

@@ -24,7 +24,7 @@ func renew(t *testing.T, s *Store, limit time.Duration, ids ...cluster.LeaseID) 
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	acks := map[cluster.LeaseID]cluster.Ack{}
-	err := s.Renew(ctx, ids, func(a cluster.Ack) {
+	err := s.Renew(ctx, ids, cluster.HighUrgency, func(a cluster.Ack) {
 		if _, twice := acks[a.Lease]; twice {
 			t.Errorf("lease %v was acked twice in one round", a.Lease)
 		}
@@ -49,7 +49,7 @@ func TestRenewAcksEveryLeaseAnchoredBeforeItWasSent(t *testing.T) {
 			}
 		}
 	}
-	if err := s.Renew(t.Context(), nil, nil); err != nil {
+	if err := s.Renew(t.Context(), nil, cluster.HighUrgency, nil); err != nil {
 		t.Errorf("no leases: %v", err)
 	}
 }
@@ -96,7 +96,7 @@ func TestRenewIsNotHeldUpByAnExpiredLease(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 			defer cancel()
 			live := map[cluster.LeaseID]bool{}
-			err := s.Renew(ctx, []cluster.LeaseID{5 << 16, 1 << 16, 1<<16 | 1, 1<<16 | 2, 1<<16 | 3, 1<<16 | 4}, func(a cluster.Ack) {
+			err := s.Renew(ctx, []cluster.LeaseID{5 << 16, 1 << 16, 1<<16 | 1, 1<<16 | 2, 1<<16 | 3, 1<<16 | 4}, cluster.HighUrgency, func(a cluster.Ack) {
 				live[a.Lease] = true
 				if len(live) == 5 {
 					cancel()
@@ -170,7 +170,7 @@ func TestOnlyTheNewestRoundResends(t *testing.T) {
 	defer cancel()
 	var rounds sync.WaitGroup
 	for range 6 {
-		rounds.Go(func() { _ = s.Renew(ctx, []cluster.LeaseID{1 << 16}, func(cluster.Ack) {}) })
+		rounds.Go(func() { _ = s.Renew(ctx, []cluster.LeaseID{1 << 16}, cluster.HighUrgency, func(cluster.Ack) {}) })
 		sleepFor(t, "the next round", 50*time.Millisecond)
 	}
 	rounds.Wait()
@@ -324,7 +324,7 @@ func TestDeposedLeaderIsNotTrusted(t *testing.T) {
 	renew := func() {
 		ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 		defer cancel()
-		if err := s.Renew(ctx, []cluster.LeaseID{id}, func(a cluster.Ack) { renewed = a.SentAt }); err != nil {
+		if err := s.Renew(ctx, []cluster.LeaseID{id}, cluster.HighUrgency, func(a cluster.Ack) { renewed = a.SentAt }); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -17,7 +17,6 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/base/urgency"
 )
 
 // virtualMember is an endpoint in a synctest bubble that confirms renewals and pings, and counts its sockets.
@@ -110,8 +109,9 @@ func (m *virtualMember) countSockets() (accepted, open int) {
 }
 
 // useAllChannels renews a lease, and makes a call on both other channels, twice a second until the test ends. It
-// returns when each has connected, with a channel that has the time of an ack. ctx is that of the renewals.
-func useAllChannels(ctx context.Context, t *testing.T, s *Store) <-chan time.Time {
+// returns when each has connected, with a channel that has the time of an ack.
+func useAllChannels(t *testing.T, s *Store, urgency cluster.Urgency) <-chan time.Time {
+	ctx := t.Context()
 	s.observeTTL(8)
 	acked, m := make(chan time.Time, 1), s.currentMembers()[0]
 	var calls sync.WaitGroup
@@ -121,7 +121,7 @@ func useAllChannels(ctx context.Context, t *testing.T, s *Store) <-chan time.Tim
 			ctx, cancel := context.WithTimeout(ctx, 4*time.Second)
 			time.AfterFunc(4*time.Second, cancel)
 			calls.Go(func() {
-				_ = s.Renew(ctx, []cluster.LeaseID{1}, func(cluster.Ack) {
+				_ = s.Renew(ctx, []cluster.LeaseID{1}, urgency, func(cluster.Ack) {
 					select {
 					case acked <- time.Now():
 					default:
@@ -152,11 +152,7 @@ func TestHandshakesWithAStalledMemberBackOff(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s, m := openVirtual(t)
-			ctx := t.Context()
-			if !c.holds {
-				ctx = urgency.WithLow(ctx)
-			}
-			acked := useAllChannels(ctx, t, s)
+			acked := useAllChannels(t, s, cluster.Urgency(c.holds))
 			before, _ := m.countSockets()
 			resumeAt := time.Now().Add(c.stall)
 			m.adjust(func() { m.resumeAt = resumeAt })
@@ -183,7 +179,7 @@ func TestHandshakesWithAStalledMemberBackOff(t *testing.T) {
 func TestHandshakesWithASlowMemberBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, m := openVirtual(t)
-		useAllChannels(t.Context(), t, s)
+		useAllChannels(t, s, cluster.HighUrgency)
 		before, _ := m.countSockets()
 		m.adjust(func() { m.latency = 600 * time.Millisecond })
 		time.Sleep(time.Minute)
@@ -206,11 +202,7 @@ func TestAttemptsWithoutAHandshakeDoNotBackOff(t *testing.T) {
 		for _, holds := range []bool{true, false} {
 			synctest.Test(t, func(t *testing.T) {
 				s, m := openVirtual(t)
-				ctx := t.Context()
-				if !holds {
-					ctx = urgency.WithLow(ctx)
-				}
-				acked := useAllChannels(ctx, t, s)
+				acked := useAllChannels(t, s, cluster.Urgency(holds))
 				m.adjust(func() {
 					m.connect, m.dials = connect, 0
 					for _, s := range m.sockets {

@@ -90,7 +90,7 @@ func TestClosedStoreReturnsAnError(t *testing.T) {
 	}
 	_, grantErr := s.Grant(testContext(t), 1<<16, time.Second)
 	_, commitErr := s.Commit(testContext(t), []cluster.Op{put("claims/a/1")})
-	renewErr := s.Renew(testContext(t), []cluster.LeaseID{1}, func(cluster.Ack) {})
+	renewErr := s.Renew(testContext(t), []cluster.LeaseID{1}, cluster.HighUrgency, func(cluster.Ack) {})
 	for _, err := range []error{grantErr, commitErr, renewErr} {
 		if !errors.Is(err, ErrClosed) {
 			t.Errorf("%v; want %v", err, ErrClosed)

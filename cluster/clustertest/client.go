@@ -100,7 +100,7 @@ func (c *Client) noticeElection() cluster.Instant {
 }
 
 // Renew implements cluster.Store. Each renewal is a separate request that may be lost, delayed or reordered.
-func (c *Client) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) error {
+func (c *Client) Renew(ctx context.Context, ids []cluster.LeaseID, _ cluster.Urgency, ack func(cluster.Ack)) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("renew %d leases: %w", len(ids), err)
 	}

@@ -49,7 +49,7 @@ func TestSlowResponseCarriesItsSendTime(t *testing.T) {
 		id := grant(t, a, 5*time.Second)
 		a.Adjust(func(n *Network) { n.Answer = Span{Min: 4 * time.Second} })
 		sent := a.Clock()
-		if err := a.Renew(t.Context(), []cluster.LeaseID{id}, func(ack cluster.Ack) {
+		if err := a.Renew(t.Context(), []cluster.LeaseID{id}, cluster.HighUrgency, func(ack cluster.Ack) {
 			if ack.SentAt != sent || a.Clock().Sub(sent) != 4*time.Second {
 				t.Errorf("sent at %d, acked at %d with SentAt %d", sent, a.Clock(), ack.SentAt)
 			}
@@ -96,7 +96,7 @@ func TestDeposedLeaderOnlyAcksRenewals(t *testing.T) {
 		m.ChangeLeader(0)
 		for range 60 {
 			var got cluster.Ack
-			if err := a.Renew(t.Context(), []cluster.LeaseID{id}, func(ack cluster.Ack) { got = ack }); err != nil || got.TTL != 5*time.Second || got.Elected != 0 {
+			if err := a.Renew(t.Context(), []cluster.LeaseID{id}, cluster.HighUrgency, func(ack cluster.Ack) { got = ack }); err != nil || got.TTL != 5*time.Second || got.Elected != 0 {
 				t.Fatalf("Renew acked %+v and returned %v; want the whole TTL and no election", got, err)
 			}
 			if _, err := a.Commit(shortContext(t), []cluster.Op{{Read: []string{path(1)}}}); !errors.Is(err, context.DeadlineExceeded) {

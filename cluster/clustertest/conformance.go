@@ -179,7 +179,7 @@ func testRenew(t *testing.T, c Cluster) {
 		granted[id] = ttl
 	}
 	called := c.Clock()
-	err := s.Renew(timeoutContext(t), ids, func(ack cluster.Ack) {
+	err := s.Renew(timeoutContext(t), ids, cluster.HighUrgency, func(ack cluster.Ack) {
 		if now := c.Clock(); ack.SentAt < called || ack.SentAt > now {
 			t.Errorf("SentAt is %d; Renew was called at %d and acked at %d", ack.SentAt, called, now)
 		}
@@ -219,7 +219,7 @@ func renewPastTTL(t *testing.T, c Cluster, s cluster.Store) (alive, late bool) {
 	for end := c.Clock().Add(ttl + ttl/2); c.Clock() < end; <-tick.C {
 		before := last
 		last = c.Clock()
-		if err := s.Renew(timeoutContext(t), []cluster.LeaseID{id}, func(cluster.Ack) {}); err != nil {
+		if err := s.Renew(timeoutContext(t), []cluster.LeaseID{id}, cluster.HighUrgency, func(cluster.Ack) {}); err != nil {
 			t.Fatalf("Renew: %v", err)
 		}
 		late = late || c.Clock().Sub(before) >= ttl
@@ -274,7 +274,7 @@ func testRenewGone(t *testing.T, c Cluster) {
 		t.Fatalf("Revoke: %v", err)
 	}
 	acked := map[cluster.LeaseID]time.Duration{}
-	err := s.Renew(timeoutContext(t), []cluster.LeaseID{revoked, alive, unknown}, func(ack cluster.Ack) { acked[ack.Lease] = ack.TTL })
+	err := s.Renew(timeoutContext(t), []cluster.LeaseID{revoked, alive, unknown}, cluster.HighUrgency, func(ack cluster.Ack) { acked[ack.Lease] = ack.TTL })
 	if err != nil || len(acked) != 3 {
 		t.Fatalf("Renew of three leases returned %v, acked %v", err, acked)
 	}
@@ -297,7 +297,7 @@ func testSilence(t *testing.T, c Cluster) {
 	defer tick.Stop()
 	for ; ; <-tick.C {
 		last := c.Clock()
-		if err := s.Renew(timeoutContext(t), []cluster.LeaseID{renewed}, func(cluster.Ack) {}); err != nil {
+		if err := s.Renew(timeoutContext(t), []cluster.LeaseID{renewed}, cluster.HighUrgency, func(cluster.Ack) {}); err != nil {
 			t.Fatalf("Renew: %v", err)
 		}
 		silence, err := s.Silence(timeoutContext(t), []cluster.LeaseID{silent, renewed, gone})

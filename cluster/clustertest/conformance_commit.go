@@ -345,7 +345,7 @@ func testContext(t *testing.T, c Cluster) {
 	if _, err := s.Grant(ctx, randomLeaseID(), c.TTL); err == nil {
 		t.Error("Grant: no error, though its context had ended")
 	}
-	if err := s.Renew(ctx, []cluster.LeaseID{id}, func(cluster.Ack) {}); err == nil {
+	if err := s.Renew(ctx, []cluster.LeaseID{id}, cluster.HighUrgency, func(cluster.Ack) {}); err == nil {
 		t.Error("Renew: no error, though its context had ended")
 	}
 	if err := s.Revoke(ctx, id); err == nil {

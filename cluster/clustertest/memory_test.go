@@ -59,7 +59,7 @@ func TestOnlyWritesMakeRevisions(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a, before := m.Client("a"), m.Rev()
 		id := grant(t, a, time.Minute)
-		if err := a.Renew(t.Context(), []cluster.LeaseID{id}, func(cluster.Ack) {}); err != nil {
+		if err := a.Renew(t.Context(), []cluster.LeaseID{id}, cluster.HighUrgency, func(cluster.Ack) {}); err != nil {
 			t.Fatal(err)
 		}
 		commit(t, a, cluster.Op{Read: []string{path(1)}}, cluster.Op{Path: path(1), Delete: true})
@@ -88,7 +88,7 @@ func TestFullStoreRefusesPutsAndGrants(t *testing.T) {
 			t.Errorf("a grant returned %v, want ErrRefused", err)
 		}
 		acked := time.Duration(0)
-		if err := a.Renew(t.Context(), []cluster.LeaseID{id}, func(ack cluster.Ack) { acked = ack.TTL }); err != nil || acked == 0 {
+		if err := a.Renew(t.Context(), []cluster.LeaseID{id}, cluster.HighUrgency, func(ack cluster.Ack) { acked = ack.TTL }); err != nil || acked == 0 {
 			t.Errorf("a renewal returned %v, acked %v", err, acked)
 		}
 		mustCommit(t, a, cluster.Op{Path: path(1), Delete: true})
@@ -199,7 +199,7 @@ func TestRenewalOfAnExpiredLeaseWaitsForItsEnd(t *testing.T) {
 		mustCommit(t, a, put(path(1), "", id)) // as in etcd, keys can still be attached to the lease
 		start := m.Now()
 		var got cluster.Ack
-		if err := a.Renew(t.Context(), []cluster.LeaseID{id}, func(ack cluster.Ack) { got = ack }); err != nil {
+		if err := a.Renew(t.Context(), []cluster.LeaseID{id}, cluster.HighUrgency, func(ack cluster.Ack) { got = ack }); err != nil {
 			t.Fatal(err)
 		}
 		if waited := m.Now().Sub(start); got.TTL != 0 || waited != 300*time.Millisecond {
@@ -218,7 +218,7 @@ func TestFalseAck(t *testing.T) {
 		a := m.Client("a")
 		id := grant(t, a, 2*time.Second)
 		time.Sleep(2100 * time.Millisecond)
-		if err := a.Renew(t.Context(), []cluster.LeaseID{id}, func(ack cluster.Ack) {
+		if err := a.Renew(t.Context(), []cluster.LeaseID{id}, cluster.HighUrgency, func(ack cluster.Ack) {
 			if ack.TTL != 2*time.Second {
 				t.Errorf("acked %v, want a whole TTL", ack.TTL)
 			}
@@ -242,7 +242,7 @@ func TestLeaderChangeGivesEveryLeaseAnotherTTL(t *testing.T) {
 		time.Sleep(4 * time.Second)
 		m.ChangeLeader(2 * time.Second)
 		start := m.Now()
-		if err := a.Renew(t.Context(), []cluster.LeaseID{randomLeaseID()}, func(cluster.Ack) {}); err != nil {
+		if err := a.Renew(t.Context(), []cluster.LeaseID{randomLeaseID()}, cluster.HighUrgency, func(cluster.Ack) {}); err != nil {
 			t.Fatal(err)
 		}
 		if waited := m.Now().Sub(start); waited != 2*time.Second {

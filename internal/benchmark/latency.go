@@ -60,7 +60,7 @@ func Renewals(ctx context.Context, store *lease.Store, n int) (Spread, error) {
 	for range n {
 		at := time.Now()
 		var ttl time.Duration
-		err := store.Renew(ctx, ids, func(a cluster.Ack) { ttl = a.TTL })
+		err := store.Renew(ctx, ids, cluster.HighUrgency, func(a cluster.Ack) { ttl = a.TTL })
 		if err == nil && ttl <= 0 {
 			err = cluster.ErrLeaseNotFound
 		}

@@ -196,7 +196,7 @@ func (p *Page) Take(ctx context.Context, ask Ask) (bool, error) {
 
 // Answer is like Write, but also deletes ask in the same transaction, which signals its completion to the operator.
 func (p *Page) Answer(ctx context.Context, ask Ask, changes ...Change) error {
-	return p.write(ctx, &ask, changes)
+	return p.write(ctx, &ask, changes, false)
 }
 
 // Close cancels the subscription that Asked has made.

@@ -39,7 +39,7 @@ const (
 	rankTokens  rank = iota // a token record, whose refresh token can't be fetched again
 	rankProbe               // see Page.ProbeTokens; behind the records, so that no more are spent than can be stored
 	rankRegular             // everything else
-	rankLazy                // a write that may wait for shareInterval; see package urgency
+	rankLazy                // a write that may wait for shareInterval; see Page.WriteLazily
 	numRanks
 )
 

@@ -11,7 +11,6 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
-	"github.com/drm-cluster/drm/internal/base/urgency"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -80,7 +79,7 @@ func TestTokensGoFirst(t *testing.T) {
 func TestWritesShareRequests(t *testing.T) {
 	for name, write := range map[string]func(context.Context, *Page) error{
 		"probe": func(ctx context.Context, p *Page) error { return p.ProbeTokens(ctx) },
-		"lazy":  func(ctx context.Context, p *Page) error { return p.Write(urgency.WithLow(ctx), put("cursor", "1")) },
+		"lazy":  func(ctx context.Context, p *Page) error { return p.WriteLazily(ctx, put("cursor", "1")) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			const writes = 200

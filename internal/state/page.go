@@ -9,7 +9,6 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/base/urgency"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -129,11 +128,16 @@ func loadRecords(ctx context.Context, store Store, k cluster.Key) (found []Recor
 // definitely failed, with ErrFenced or with cluster.ErrRefused and etcd's reason. Pass the run's context: after a write
 // is cancelled, every later write fails with ErrUnsettled.
 func (p *Page) Write(ctx context.Context, changes ...Change) error {
-	return p.write(ctx, nil, changes)
+	return p.write(ctx, nil, changes, false)
 }
 
-// write implements Write and, if ask is not nil, Answer. It marks the Page unsettled if the outcome is unknown.
-func (p *Page) write(ctx context.Context, ask *Ask, changes []Change) error {
+// WriteLazily is Write for a cursor or an intent, which may wait briefly so that it shares a request with others.
+func (p *Page) WriteLazily(ctx context.Context, changes ...Change) error {
+	return p.write(ctx, nil, changes, true)
+}
+
+// write implements Write, WriteLazily and, with an ask, Answer. It marks the Page unsettled if the outcome is unknown.
+func (p *Page) write(ctx context.Context, ask *Ask, changes []Change, isLazy bool) error {
 	err := p.validateChanges(changes)
 	if err == nil && !p.fenceLoaded {
 		err = p.readFence(ctx)
@@ -145,7 +149,7 @@ func (p *Page) write(ctx context.Context, ask *Ask, changes []Change) error {
 	if len(w.ops) == 0 {
 		return nil
 	}
-	if urgency.IsLow(ctx) {
+	if isLazy {
 		w.rank = rankLazy
 	}
 	began := time.Now()

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/urgency"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
@@ -134,7 +133,7 @@ func (c *cursor) persist(ctx context.Context, force bool) error {
 	if err != nil {
 		return err
 	}
-	if err := c.runState.Write(urgency.WithLow(ctx), state.Change{Name: cursorName, Value: value}); err != nil {
+	if err := c.runState.WriteLazily(ctx, state.Change{Name: cursorName, Value: value}); err != nil {
 		return err
 	}
 	c.unwritten, c.writtenAt = nil, time.Now()

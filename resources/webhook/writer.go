@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/urgency"
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 )
@@ -143,9 +142,9 @@ func (w *writer) flush(now time.Time) {
 		w.acknowledge(txn.settled)
 		return
 	}
-	ctx := w.claim.Held
+	write := w.runState.Write
 	if w.isLazy = w.mayWaitForOthers(now); w.isLazy {
-		ctx = urgency.WithLow(ctx)
+		write = w.runState.WriteLazily
 	}
 	w.busy, w.settled, w.hasNewResult, w.startedAt = true, txn.settled, false, now
 	if txn.hasCursor {
@@ -156,7 +155,7 @@ func (w *writer) flush(now time.Time) {
 		answers, w.answers = w.answers, nil
 	}
 	w.group.Go(func() {
-		err := w.retryWhileRefused(func() error { return w.runState.Write(ctx, txn.changes...) })
+		err := w.retryWhileRefused(func() error { return write(w.claim.Held, txn.changes...) })
 		for _, a := range answers {
 			if err == nil {
 				err = w.retryWhileRefused(func() error { return w.runState.Answer(w.claim.Held, a) })

@@ -89,7 +89,7 @@ var leaseMutants = []mutant{
 	},
 	{
 		rule: "A slow etcd gets few handshakes.", broken: "a schedule that waits redials like a holder",
-		edits: []edit{{"lease/keepalive.go", "if !urgency.IsLow(ctx) {", "if _ = urgency.IsLow; true {"}},
+		edits: []edit{{"lease/keepalive.go", "if urgency == cluster.HighUrgency {", "if true {"}},
 		in:    "lease", test: "TestHandshakesWithAStalledMemberBackOff", output: `idle process`,
 	},
 	{

@@ -246,8 +246,8 @@ func (s *lateStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answe
 	return s.slowStore.Commit(ctx, ops)
 }
 
-func (s *lateStore) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) error {
-	return s.memory.Client("a").Renew(ctx, ids, ack)
+func (s *lateStore) Renew(ctx context.Context, ids []cluster.LeaseID, urgency cluster.Urgency, ack func(cluster.Ack)) error {
+	return s.memory.Client("a").Renew(ctx, ids, urgency, ack)
 }
 
 func TestAnAnnouncementThatArrivesAfterItsDeletionExpires(t *testing.T) {

@@ -106,7 +106,7 @@ func (c *onceCall) checkRepeat(ctx context.Context, s *control.ScheduleRecord, a
 	case s.MarkerLease == 0:
 		deleted = c.wasUnrecordedMarkerDeleted(age)
 	default: // a renewal needs no permission, and the lease has no key to prolong
-		err = c.job.Group.store.Renew(ctx, []cluster.LeaseID{cluster.LeaseID(s.MarkerLease)}, func(ack cluster.Ack) { deleted = ack.TTL > 0 })
+		err = c.job.Group.store.Renew(ctx, []cluster.LeaseID{cluster.LeaseID(s.MarkerLease)}, cluster.HighUrgency, func(ack cluster.Ack) { deleted = ack.TTL > 0 })
 	}
 	if deleted {
 		return nil

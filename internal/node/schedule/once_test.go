@@ -60,8 +60,8 @@ func (r *onceRig) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer,
 	return r.slowStore.Commit(ctx, ops)
 }
 
-func (r *onceRig) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) error {
-	return r.memory.Client("a").Renew(ctx, ids, ack)
+func (r *onceRig) Renew(ctx context.Context, ids []cluster.LeaseID, urgency cluster.Urgency, ack func(cluster.Ack)) error {
+	return r.memory.Client("a").Renew(ctx, ids, urgency, ack)
 }
 
 func (r *onceRig) Revoke(ctx context.Context, id cluster.LeaseID) error {
@@ -125,7 +125,7 @@ func (r *onceRig) expectReport(want string) control.Schedule {
 // renewLeases does what a restart of etcd does.
 func (r *onceRig) renewLeases() {
 	marker, _ := r.memory.Get(markerKey)
-	if err := r.Renew(r.t.Context(), []cluster.LeaseID{marker.Lease}, func(cluster.Ack) {}); err != nil {
+	if err := r.Renew(r.t.Context(), []cluster.LeaseID{marker.Lease}, cluster.HighUrgency, func(cluster.Ack) {}); err != nil {
 		r.t.Fatal(err)
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/doubt"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/base/urgency"
 	"github.com/drm-cluster/drm/internal/control"
 )
 
@@ -45,7 +44,7 @@ func (p *presence) renewLease(ctx context.Context) (cluster.LeaseID, error) {
 		return p.lease, nil
 	}
 	if p.lease != 0 {
-		err := p.store.Renew(urgency.WithLow(ctx), []cluster.LeaseID{p.lease}, func(ack cluster.Ack) {
+		err := p.store.Renew(ctx, []cluster.LeaseID{p.lease}, cluster.LowUrgency, func(ack cluster.Ack) {
 			if ack.TTL <= 0 {
 				p.lease = 0
 			}

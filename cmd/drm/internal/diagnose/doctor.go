@@ -199,7 +199,7 @@ func (d *doctor) slowestRenewal(ctx context.Context) (slowest time.Duration, err
 	defer func() { err = errors.Join(err, d.store.Revoke(context.WithoutCancel(ctx), id)) }()
 	for range renewalSamples {
 		began := time.Now()
-		if err := d.store.Renew(ctx, []cluster.LeaseID{id}, func(cluster.Ack) {}); err != nil {
+		if err := d.store.Renew(ctx, []cluster.LeaseID{id}, cluster.HighUrgency, func(cluster.Ack) {}); err != nil {
 			return 0, err
 		}
 		slowest = max(slowest, time.Since(began))
