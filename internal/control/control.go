@@ -41,7 +41,7 @@ import (
 	"encoding/json"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 // Kind has the hooks that a kind of resource adds to the operations. Each field may be nil.
@@ -65,7 +65,7 @@ type Config struct {
 	// is called only during an alarm.
 	ReadOwn func(cluster.ResourceInfo) (cluster.ResourceInfo, bool)
 	// Publish is the Publish method of an *eventlog.Publisher.
-	Publish func(context.Context, []events.Event) []events.Receipt
+	Publish eventlog.PublishFunc
 	// TopicFull returns an error while a topic takes no more events.
 	TopicFull func(ctx context.Context, topic string) error
 	// HideLastLines leaves the last line of a command's standard error out of errors, because it may quote a secret.

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/eventlog"
 )
 
 // CheckTopicRoom returns an error that matches events.ErrFull while a topic takes no more events.
@@ -48,5 +47,5 @@ func (c *Client) Publish(ctx context.Context, all []events.Event) []events.Recei
 
 // PublishAdmitted is Publish for events whose topics have passed CheckTopicRoom.
 func (c *Client) PublishAdmitted(ctx context.Context, all []events.Event) []events.Receipt {
-	return c.cfg.Publish(eventlog.WithAdmission(ctx, c.cfg.TopicFull != nil), all)
+	return c.cfg.Publish(ctx, all, c.cfg.TopicFull != nil)
 }

@@ -39,17 +39,3 @@ type Inventory interface {
 	// Measure reads the events that were published while the node didn't follow the log. Each is read once.
 	Measure(ctx context.Context) error
 }
-
-type admissionKey struct{}
-
-// WithAdmission returns a context for publishing, which says whether backpressure has admitted the events.
-func WithAdmission(ctx context.Context, isAdmitted bool) context.Context {
-	//nolint:forbidigo // it passes through the callbacks that wrap Publisher.Publish
-	return context.WithValue(ctx, admissionKey{}, isAdmitted)
-}
-
-// IsAdmitted returns the value of WithAdmission, or false.
-func IsAdmitted(ctx context.Context) bool {
-	isAdmitted, _ := ctx.Value(admissionKey{}).(bool)
-	return isAdmitted
-}

@@ -50,6 +50,9 @@ const (
 	minRetryDelay, maxRetryDelay = 50 * time.Millisecond, time.Second
 )
 
+// PublishFunc is Publisher.Publish, or a function that wraps it.
+type PublishFunc func(ctx context.Context, es []events.Event, isAdmitted bool) []events.Receipt
+
 // Publish writes events, and returns a receipt for each, in order, once etcd has committed them. The events of one call
 // keep their order within a topic. An event that already exists under its ID is a Duplicate, so a caller that doesn't
 // know whether an event was published can publish it again with the same ID. While etcd does not respond, Publish
@@ -57,7 +60,10 @@ const (
 //
 // An id set with SetID may already belong to an event of another topic or source. The receipt then has a different ID,
 // which is the same each time.
-func (p *Publisher) Publish(ctx context.Context, es []events.Event) []events.Receipt {
+//
+// isAdmitted says that the caller obeys backpressure: it has checked that the topics are not full. Trim may delete
+// other events early, to make room.
+func (p *Publisher) Publish(ctx context.Context, es []events.Event, isAdmitted bool) []events.Receipt {
 	receipts := make([]events.Receipt, len(es))
 	drafts := make([]*draft, 0, len(es))
 	needsLease := p.needsLeases(ctx)
@@ -67,7 +73,7 @@ func (p *Publisher) Publish(ctx context.Context, es []events.Event) []events.Rec
 			receipts[i].Err = err
 			continue
 		}
-		if IsAdmitted(ctx) {
+		if isAdmitted {
 			d.value = markAdmitted(d.value)
 		}
 		d.needsLease = needsLease

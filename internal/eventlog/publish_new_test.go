@@ -43,7 +43,7 @@ func publishTogether(t *testing.T, p *Publisher, contexts []context.Context, bat
 	var publishing sync.WaitGroup
 	p.unordered.turn <- struct{}{}
 	for i, es := range batches {
-		publishing.Go(func() { receipts[i] = p.Publish(contexts[i], es) })
+		publishing.Go(func() { receipts[i] = p.Publish(contexts[i], es, false) })
 		wait.Until(t, "the batch to wait", func() bool {
 			p.unordered.mu.Lock()
 			defer p.unordered.mu.Unlock()
@@ -76,11 +76,11 @@ func TestNewBatchReadsNothing(t *testing.T) {
 	})
 	es := descendingEvents("orders", "", 100)
 	slices.Reverse(es)
-	first := p.Publish(testContext(t), es)
+	first := p.Publish(testContext(t), es, false)
 	if expectInOrder(t, first); reads.Load() != 0 || commits.Load() != 3 {
 		t.Errorf("100 new events took %d reads and %d commits; want 0 and 3", reads.Load(), commits.Load())
 	}
-	for i, r := range p.Publish(testContext(t), es) {
+	for i, r := range p.Publish(testContext(t), es, false) {
 		if !r.Duplicate || r.At != first[i].At {
 			t.Fatalf("event %d again: got %+v; want a duplicate of %+v", i, r, first[i])
 		}
@@ -107,7 +107,7 @@ func TestUnorderedBatchesShareTheirRequests(t *testing.T) {
 func TestSharedRequestSurvivesIDConflicts(t *testing.T) {
 	t.Parallel()
 	p, ctx := newTrimmedPublisher(t, func(string) {}), testContext(t)
-	p.Publish(ctx, []events.Event{eventWithID("other", "", "b995", 0)})
+	p.Publish(ctx, []events.Event{eventWithID("other", "", "b995", 0)}, false)
 	ids := map[string]bool{}
 	for _, receipts := range publishTogether(t, p, []context.Context{ctx, ctx, ctx},
 		descendingEvents("orders", "a", 10), descendingEvents("billing", "a", 10), descendingEvents("orders", "b", 10)) {
@@ -153,9 +153,9 @@ func TestNoCallerWritesForAFencedOne(t *testing.T) {
 func TestLostResponseHidesNoDuplicate(t *testing.T) {
 	t.Parallel()
 	p, e := newTrimmedPublisher(t, func(string) {}), eventWithID("orders", "", "a", 1)
-	p.Publish(testContext(t), []events.Event{e})
+	p.Publish(testContext(t), []events.Event{e}, false)
 	p.store = &onceSilentStore{publisherStore: p.store}
-	if r := p.Publish(testContext(t), []events.Event{e})[0]; !r.Duplicate {
+	if r := p.Publish(testContext(t), []events.Event{e}, false)[0]; !r.Duplicate {
 		t.Errorf("got %+v; want a duplicate", r)
 	}
 }

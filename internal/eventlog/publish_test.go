@@ -69,7 +69,7 @@ func TestBatchKeepsItsOrder(t *testing.T) {
 		es = append(es, e)
 	}
 	last := events.Position{}
-	for i, r := range p.Publish(testContext(t), es) {
+	for i, r := range p.Publish(testContext(t), es, false) {
 		if r.Err != nil || r.Duplicate || r.At.Compare(last) <= 0 {
 			t.Fatalf("event %d: %+v after %v", i, r, last)
 		}
@@ -85,7 +85,7 @@ func TestEventsWithoutIDsShareARequest(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints())
 	revs := map[int64]bool{}
-	for _, r := range NewPublisher(s).Publish(testContext(t), slices.Repeat([]events.Event{{Topic: "orders"}}, 2*cluster.MaxCommit)) {
+	for _, r := range NewPublisher(s).Publish(testContext(t), slices.Repeat([]events.Event{{Topic: "orders"}}, 2*cluster.MaxCommit), false) {
 		revs[r.At.Rev] = true
 	}
 	if len(revs) != 2 {
@@ -98,7 +98,7 @@ func TestAnEventIsPublishedOnce(t *testing.T) {
 	s := openStore(t, etcdtest.Start(t).Endpoints())
 	at := time.Date(2026, 11, 24, 2, 0, 0, 0, time.UTC)
 	e := events.Event{Topic: "orders", ID: "a", Type: "order.paid", Data: []byte(`{"n": 1,"time":"x"}`)}
-	first := NewPublisher(s).Publish(testContext(t), []events.Event{e})[0]
+	first := NewPublisher(s).Publish(testContext(t), []events.Event{e}, false)[0]
 	if first.Err != nil || first.Duplicate {
 		t.Fatalf("published: %+v", first)
 	}
@@ -108,12 +108,12 @@ func TestAnEventIsPublishedOnce(t *testing.T) {
 		e         events.Event
 		duplicate bool
 	}{{e, true}, {other, false}, {timed, false}} {
-		r := NewPublisher(s).Publish(testContext(t), []events.Event{c.e})[0]
+		r := NewPublisher(s).Publish(testContext(t), []events.Event{c.e}, false)[0]
 		if r.Duplicate != c.duplicate || c.duplicate == errors.Is(r.Err, events.ErrConflict) || r.At != first.At {
 			t.Errorf("%s at %v again: %+v; want a duplicate: %v", c.e.Data, c.e.Time, r, c.duplicate)
 		}
 	}
-	twice := NewPublisher(s).Publish(testContext(t), []events.Event{{Topic: "t", ID: "x"}, {Topic: "t", ID: "x"}})
+	twice := NewPublisher(s).Publish(testContext(t), []events.Event{{Topic: "t", ID: "x"}, {Topic: "t", ID: "x"}}, false)
 	if twice[0].Duplicate || !twice[1].Duplicate || twice[1].Err != nil {
 		t.Errorf("one event twice at once: %+v", twice)
 	}
@@ -145,17 +145,17 @@ func TestPublishingOutlivesAFrozenStore(t *testing.T) {
 	e := etcdtest.Processes(t, 1)
 	s := openStore(t, e.Endpoints(), func(c *lease.Config) { c.RequestTimeout = time.Second })
 	p := NewPublisher(s)
-	if r := p.Publish(testContext(t), []events.Event{{Topic: "orders", ID: "before"}})[0]; r.Err != nil {
+	if r := p.Publish(testContext(t), []events.Event{{Topic: "orders", ID: "before"}}, false)[0]; r.Err != nil {
 		t.Fatal(r.Err)
 	}
 	e.Members[0].Stop()
 	short, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if r := p.Publish(short, []events.Event{{Topic: "orders", ID: "b"}})[0]; r.Err == nil {
+	if r := p.Publish(short, []events.Event{{Topic: "orders", ID: "b"}}, false)[0]; r.Err == nil {
 		t.Error("published to a frozen store")
 	}
 	published := make(chan events.Receipt, 1)
-	go func() { published <- p.Publish(testContext(t), []events.Event{{Topic: "orders", ID: "a"}})[0] }()
+	go func() { published <- p.Publish(testContext(t), []events.Event{{Topic: "orders", ID: "a"}}, false)[0] }()
 	select {
 	case r := <-published:
 		t.Errorf("published to a frozen store: %+v", r)
@@ -165,7 +165,7 @@ func TestPublishingOutlivesAFrozenStore(t *testing.T) {
 	if r := <-published; r.Err != nil || r.Duplicate || r.At.Rev == 0 {
 		t.Errorf("published: %+v", r)
 	}
-	if r := p.Publish(testContext(t), []events.Event{{Topic: "orders", ID: "b"}})[0]; r.Err != nil {
+	if r := p.Publish(testContext(t), []events.Event{{Topic: "orders", ID: "b"}}, false)[0]; r.Err != nil {
 		t.Errorf("said again after an unknown outcome: %+v", r)
 	}
 	if n := len(storedEvents(t, s, "orders")); n != 3 {
@@ -177,7 +177,7 @@ func TestEventRefusedByEtcdFailsAlone(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t, fmt.Sprint("--max-request-bytes=", 100<<10)).Endpoints())
 	big := events.Event{Topic: "orders", Data: []byte(`"` + strings.Repeat("x", 200<<10) + `"`)}
-	for i, r := range NewPublisher(s).Publish(testContext(t), []events.Event{{Topic: "orders"}, big, {Topic: "orders"}}) {
+	for i, r := range NewPublisher(s).Publish(testContext(t), []events.Event{{Topic: "orders"}, big, {Topic: "orders"}}, false) {
 		if refused := errors.Is(r.Err, cluster.ErrRefused); refused != (i == 1) || !refused && r.Err != nil {
 			t.Errorf("event %d: %v", i, r.Err)
 		}
@@ -199,7 +199,7 @@ func TestInvalidEventFailsAlone(t *testing.T) {
 		{Topic: "orders", Subject: "\xff"},
 		{Topic: "orders", Time: time.Date(12026, 1, 1, 0, 0, 0, 0, time.UTC)},
 		{Topic: "orders"},
-	}) {
+	}, false) {
 		var want error
 		switch i {
 		case 1, 2, 3, 6, 7, 9:
@@ -221,7 +221,7 @@ func TestFullStoreIsReported(t *testing.T) {
 	e := etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", 2<<20))
 	p := NewPublisher(openStore(t, e.Endpoints()))
 	for range 100 { // etcd checks its size only periodically
-		r := p.Publish(testContext(t), []events.Event{{Topic: "orders", Data: []byte(`"` + strings.Repeat("x", 500_000) + `"`)}})[0]
+		r := p.Publish(testContext(t), []events.Event{{Topic: "orders", Data: []byte(`"` + strings.Repeat("x", 500_000) + `"`)}}, false)[0]
 		if r.Err == nil {
 			continue
 		}
@@ -245,11 +245,11 @@ func TestEndOfAnAlarmKeepsTheOrder(t *testing.T) {
 		}
 	})
 	p := NewPublisher(s)
-	if err := p.Publish(testContext(t), []events.Event{{Topic: "other"}})[0].Err; err != nil { // obtains a lease
+	if err := p.Publish(testContext(t), []events.Event{{Topic: "other"}}, false)[0].Err; err != nil { // obtains a lease
 		t.Fatal(err)
 	}
 	e.SetAlarm(t, pb.AlarmRequest_ACTIVATE, pb.AlarmType_NOSPACE)
-	for i, r := range p.Publish(testContext(t), []events.Event{{Topic: "orders", ID: "b"}, {Topic: "orders", ID: "a"}}) { // two requests
+	for i, r := range p.Publish(testContext(t), []events.Event{{Topic: "orders", ID: "b"}, {Topic: "orders", ID: "a"}}, false) { // two requests
 		if !errors.Is(r.Err, lease.ErrAlarm) {
 			t.Errorf("event %d: got %+v, want the alarm", i, r)
 		}
@@ -275,7 +275,7 @@ func TestNoTwoEventsHaveOneID(t *testing.T) {
 	ids := map[string]bool{}
 	var first []events.Receipt
 	for _, e := range all {
-		r := NewPublisher(s).Publish(testContext(t), []events.Event{e})[0]
+		r := NewPublisher(s).Publish(testContext(t), []events.Event{e}, false)[0]
 		if r.Err != nil || r.Duplicate || ids[r.ID] || !cloudevent.ValidID(r.ID) {
 			t.Fatalf("event %s: %+v", e.Data, r)
 		}
@@ -285,7 +285,7 @@ func TestNoTwoEventsHaveOneID(t *testing.T) {
 	if first[0].ID != "1" || !strings.HasPrefix(first[1].ID, "1-") {
 		t.Errorf("the first is called %s and the second %s", first[0].ID, first[1].ID)
 	}
-	for i, r := range NewPublisher(s).Publish(testContext(t), all) {
+	for i, r := range NewPublisher(s).Publish(testContext(t), all, false) {
 		if !r.Duplicate || r.ID != first[i].ID || r.At != first[i].At {
 			t.Errorf("event %s again: %+v; want a duplicate of %+v", all[i].Data, r, first[i])
 		}
@@ -297,7 +297,7 @@ func TestNoTwoEventsHaveOneID(t *testing.T) {
 			}
 		}
 	}
-	if r := NewPublisher(s).Publish(testContext(t), []events.Event{eventWithID("billing", "", "1", 9)})[0]; !errors.Is(r.Err, events.ErrConflict) || r.Found.ID != first[1].ID {
+	if r := NewPublisher(s).Publish(testContext(t), []events.Event{eventWithID("billing", "", "1", 9)}, false)[0]; !errors.Is(r.Err, events.ErrConflict) || r.Found.ID != first[1].ID {
 		t.Errorf("another event of the same id, topic and source: %+v", r)
 	}
 }
@@ -306,12 +306,12 @@ func TestNoTwoEventsHaveOneID(t *testing.T) {
 func TestOrderSurvivesAnIDConflict(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints())
-	NewPublisher(s).Publish(testContext(t), []events.Event{eventWithID("billing", "", "1", 0), eventWithID("billing", "", "3", 0)})
+	NewPublisher(s).Publish(testContext(t), []events.Event{eventWithID("billing", "", "1", 0), eventWithID("billing", "", "3", 0)}, false)
 	var es []events.Event
 	for i := range 200 {
 		es = append(es, eventWithID("orders", "", fmt.Sprint(i), i))
 	}
-	receipts := NewPublisher(s).Publish(testContext(t), es)
+	receipts := NewPublisher(s).Publish(testContext(t), es, false)
 	if !slices.IsSortedFunc(receipts, func(a, b events.Receipt) int { return a.At.Compare(b.At) }) {
 		t.Errorf("%+v is not in order", receipts)
 	}
@@ -333,7 +333,7 @@ func TestDuplicateAfterThePrecheck(t *testing.T) {
 		}
 		group = append(group, d)
 		if i == duplicate {
-			p.Publish(testContext(t), []events.Event{e})
+			p.Publish(testContext(t), []events.Event{e}, false)
 		}
 	}
 	_ = p.commitDrafts(testContext(t), group, nil)
@@ -349,14 +349,14 @@ func TestADeletedEventKeepsItsID(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints())
 	p := NewPublisher(s)
-	p.Publish(testContext(t), []events.Event{eventWithID("orders", "", "1", 1)})
+	p.Publish(testContext(t), []events.Event{eventWithID("orders", "", "1", 1)}, false)
 	if _, err := s.Commit(testContext(t), []cluster.Op{{Path: Root + "orders/1", Delete: true}}); err != nil {
 		t.Fatal(err)
 	}
-	if r := p.Publish(testContext(t), []events.Event{eventWithID("billing", "", "1", 1)})[0]; r.Err != nil || r.ID == "1" {
+	if r := p.Publish(testContext(t), []events.Event{eventWithID("billing", "", "1", 1)}, false)[0]; r.Err != nil || r.ID == "1" {
 		t.Errorf("to another topic: %+v", r)
 	}
-	if r := p.Publish(testContext(t), []events.Event{eventWithID("orders", "", "1", 1)})[0]; r.Err != nil || r.Duplicate || r.ID != "1" {
+	if r := p.Publish(testContext(t), []events.Event{eventWithID("orders", "", "1", 1)}, false)[0]; r.Err != nil || r.Duplicate || r.ID != "1" {
 		t.Errorf("to its own topic: %+v", r)
 	}
 }
@@ -368,8 +368,8 @@ func TestEventsAreWholeWithoutANode(t *testing.T) {
 	r := newRig(t, Options{})
 	order, invoice := eventWithID("orders", "", "a b", 1), eventWithID("invoices", "", "a b", 1)
 	order.Extensions, order.Bare = map[string]string{"n": "7"}, map[string]bool{"n": true}
-	first := NewPublisher(r.store).Publish(r.ctx, []events.Event{order})[0]
-	second := NewPublisher(r.store).Publish(r.ctx, []events.Event{invoice})[0]
+	first := NewPublisher(r.store).Publish(r.ctx, []events.Event{order}, false)[0]
+	second := NewPublisher(r.store).Publish(r.ctx, []events.Event{invoice}, false)[0]
 	if first.Err != nil || second.Err != nil || first.ID == second.ID {
 		t.Fatalf("got %+v and %+v, want two events with different IDs", first, second)
 	}
@@ -402,7 +402,7 @@ func BenchmarkPublish(b *testing.B) {
 				for i := range es {
 					es[i] = events.Event{Topic: "orders", Data: data}
 				}
-				return p.Publish(b.Context(), es)[0].Err
+				return p.Publish(b.Context(), es, false)[0].Err
 			})
 		})
 	}
@@ -444,7 +444,7 @@ func TestRefusedRetryFailsAlone(t *testing.T) {
 	t.Parallel()
 	p := NewPublisher(openStore(t, etcdtest.Start(t, fmt.Sprint("--max-request-bytes=", 100<<10)).Endpoints()))
 	p.store = &onceSilentStore{publisherStore: p.store}
-	got := p.Publish(testContext(t), []events.Event{{Topic: "a", Data: make([]byte, 500<<10)}, {Topic: "b", Data: []byte("1")}})
+	got := p.Publish(testContext(t), []events.Event{{Topic: "a", Data: make([]byte, 500<<10)}, {Topic: "b", Data: []byte("1")}}, false)
 	if err := got[0].Err; errors.Is(err, cluster.ErrRefused) || !strings.Contains(fmt.Sprint(err), "max-request-bytes") {
 		t.Errorf("want an unknown outcome with etcd's reason, got %v", err)
 	}
@@ -460,7 +460,7 @@ func TestAnotherTraceContextIsADuplicate(t *testing.T) {
 		for i, header := range []map[string][]string{{"Ce-" + name: {"a"}}, {"Ce-" + name: {"b"}}, nil} {
 			e, _ := ReadHeaders(header, []byte("1"))
 			e.Topic, e.ID = "orders", name
-			r := p.Publish(testContext(t), []events.Event{e})[0]
+			r := p.Publish(testContext(t), []events.Event{e}, false)[0]
 			if i > 0 && (r.Duplicate != want || errors.Is(r.Err, events.ErrConflict) == want) {
 				t.Errorf("%s, again with %v: duplicate: %v, %v; want %v", name, header, r.Duplicate, r.Err, want)
 			}

@@ -26,7 +26,7 @@ func TestRetentionLeasesAreShared(t *testing.T) {
 		p := NewPublisher(openStore(t, e.Endpoints()))
 		running.Go(func() {
 			for range 10 {
-				if r := p.Publish(testContext(t), []events.Event{{Topic: "few"}})[0]; r.Err != nil {
+				if r := p.Publish(testContext(t), []events.Event{{Topic: "few"}}, false)[0]; r.Err != nil {
 					t.Error(r.Err)
 				}
 			}
@@ -42,7 +42,7 @@ func TestRetentionLeasesAreShared(t *testing.T) {
 		many = append(many, events.Event{Topic: "many"})
 	}
 	s := openStore(t, e.Endpoints())
-	for _, r := range NewPublisher(s).Publish(testContext(t), many) {
+	for _, r := range NewPublisher(s).Publish(testContext(t), many, false) {
 		if r.Err != nil {
 			t.Fatal(r.Err)
 		}
@@ -76,16 +76,16 @@ func TestALeaseThatEndedIsReplaced(t *testing.T) {
 	e := etcdtest.Start(t)
 	s := openStore(t, e.Endpoints())
 	p := NewPublisher(s)
-	p.Publish(testContext(t), []events.Event{{Topic: "orders"}})
+	p.Publish(testContext(t), []events.Event{{Topic: "orders"}}, false)
 	if err := s.Revoke(testContext(t), p.leases.lease); err != nil {
 		t.Fatal(err)
 	}
-	if r := p.Publish(testContext(t), []events.Event{{Topic: "orders"}})[0]; r.Err != nil {
+	if r := p.Publish(testContext(t), []events.Event{{Topic: "orders"}}, false)[0]; r.Err != nil {
 		t.Error(r.Err)
 	}
 	hour := p.leases.lease
 	p.leases.now = func() time.Time { return time.Now().Add(BucketDuration) }
-	if r := p.Publish(testContext(t), []events.Event{{Topic: "orders"}})[0]; r.Err != nil || p.leases.lease>>16 == hour>>16 {
+	if r := p.Publish(testContext(t), []events.Event{{Topic: "orders"}}, false)[0]; r.Err != nil || p.leases.lease>>16 == hour>>16 {
 		t.Errorf("an hour later: %+v on lease %v after %v", r, p.leases.lease, hour)
 	}
 }
@@ -96,7 +96,7 @@ func TestPublishingLeavesNoWarningInEtcdsLog(t *testing.T) {
 	e := etcdtest.Start(t, "--log-level=warn")
 	for i := range 3 * numSharedLeases { // so that leases are reused
 		p := NewPublisher(openStore(t, e.Endpoints()))
-		if r := p.Publish(testContext(t), []events.Event{{Topic: "orders", Data: fmt.Append(nil, i)}})[0]; r.Err != nil {
+		if r := p.Publish(testContext(t), []events.Event{{Topic: "orders", Data: fmt.Append(nil, i)}}, false)[0]; r.Err != nil {
 			t.Fatal(r.Err)
 		}
 	}
@@ -124,7 +124,7 @@ func TestEventsThatTrimDeletesHaveNoLease(t *testing.T) {
 	} {
 		s := openStore(t, endpoints, func(c *lease.Config) { c.Prefix = "/" + name + "/" })
 		statetest.Put(t, s, keys...)
-		if r := NewPublisher(s).Publish(testContext(t), []events.Event{eventWithID("orders", "", "1", 1)})[0]; r.Err != nil {
+		if r := NewPublisher(s).Publish(testContext(t), []events.Event{eventWithID("orders", "", "1", 1)}, false)[0]; r.Err != nil {
 			t.Fatal(r.Err)
 		}
 		if got, want := storedEvents(t, s, "orders")[0].Lease != 0, name != "trimmed"; got != want {
@@ -139,7 +139,7 @@ func TestEveryReservationCanBeDeletedWithItsEvent(t *testing.T) {
 	s := openStore(t, etcdtest.Start(t).Endpoints())
 	statetest.Put(t, s, "taken/left-over", "orders")
 	for _, id := range []string{"order-17", "acme/17", "evt_17", newID(), "left-over"} {
-		r := NewPublisher(s).Publish(testContext(t), []events.Event{eventWithID("orders", "", id, 1)})[0]
+		r := NewPublisher(s).Publish(testContext(t), []events.Event{eventWithID("orders", "", id, 1)}, false)[0]
 		found, err := s.Read(testContext(t), ClaimOn(Root+r.At.Name))
 		if err != nil || found[0].Deleted || found[0].Rev != r.At.Rev {
 			t.Errorf("%s: got %+v, %v, %v; want a reservation of revision %d", id, found, r.Err, err, r.At.Rev)

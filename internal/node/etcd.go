@@ -141,11 +141,11 @@ func (n *Node) checkOpen() error {
 // configureLibraryClient makes a client wait for etcd before it publishes, and end its watches when the node is closed.
 func (n *Node) configureLibraryClient(cfg *control.Config) {
 	cfg.Store = closableStore{cfg.Store, n}
-	cfg.Publish = func(ctx context.Context, all []events.Event) []events.Receipt {
+	cfg.Publish = func(ctx context.Context, all []events.Event, isAdmitted bool) []events.Receipt {
 		if err := n.AwaitEtcd(ctx); err != nil {
 			return slices.Repeat([]events.Receipt{{Err: err}}, len(all))
 		}
-		return n.publishEvents(ctx, all)
+		return n.publishEvents(ctx, all, isAdmitted)
 	}
 	cfg.TopicFull = func(ctx context.Context, topic string) error {
 		if err := n.AwaitEtcd(ctx); err != nil {

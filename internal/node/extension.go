@@ -38,7 +38,7 @@ type Env struct {
 	// Runners returns all runners of the node. Call it only while the node runs.
 	Runners func() map[string]cluster.Runner
 	// Publish publishes events, also to a topic that is full.
-	Publish func(context.Context, []events.Event) []events.Receipt
+	Publish eventlog.PublishFunc
 }
 
 // Extension has the runners, routes and services that a set of kinds adds to a node. Each field may be empty.
@@ -142,10 +142,7 @@ func (n *Node) topicFull(ctx context.Context, topic string) error {
 }
 
 // publishEvents publishes events without checking the topics' backlogs, and returns a receipt for each.
-func (n *Node) publishEvents(ctx context.Context, all []events.Event) []events.Receipt {
+func (n *Node) publishEvents(ctx context.Context, all []events.Event, isAdmitted bool) []events.Receipt {
 	n.ensureTrim()
-	if n.extension.TopicFull == nil { // topicFull has checked nothing
-		ctx = eventlog.WithAdmission(ctx, false)
-	}
-	return n.publisher.Publish(ctx, all)
+	return n.publisher.Publish(ctx, all, isAdmitted && n.extension.TopicFull != nil) // without it, topicFull checks nothing
 }

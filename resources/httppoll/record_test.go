@@ -94,8 +94,8 @@ func TestNewResourceUsesNoIDOfADeletedOne(t *testing.T) {
 func (r *rig) openEventSink() (countEvents func() int) {
 	var published int
 	publisher := eventlog.NewPublisher(r.store)
-	r.env.Sinks = sink.NewSet(sink.Options{Stdout: r, Publish: func(ctx context.Context, all []events.Event) []events.Receipt {
-		receipts := publisher.Publish(ctx, all)
+	r.env.Sinks = sink.NewSet(sink.Options{Stdout: r, Publish: func(ctx context.Context, all []events.Event, isAdmitted bool) []events.Receipt {
+		receipts := publisher.Publish(ctx, all, isAdmitted)
 		for _, receipt := range receipts {
 			if receipt.Err == nil && !receipt.Duplicate {
 				published++

@@ -21,7 +21,7 @@ import (
 func (r *rig) admit(topic string, n, size int) []events.Receipt {
 	r.t.Helper()
 	e := events.Event{Topic: topic, Data: []byte(`"` + strings.Repeat("x", size) + `"`)}
-	receipts := eventlog.NewMemoryPublisher(r.store).Publish(eventlog.WithAdmission(r.ctx, true), slices.Repeat([]events.Event{e}, n))
+	receipts := eventlog.NewMemoryPublisher(r.store).Publish(r.ctx, slices.Repeat([]events.Event{e}, n), true)
 	if err := receipts[n-1].Err; err != nil {
 		r.t.Fatal(err)
 	}

@@ -21,7 +21,7 @@ func TestBlockedKeysAreReported(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	published := make(chan events.Event, 9)
-	r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
+	r.runner.notifier.Publish = func(_ context.Context, es []events.Event, _ bool) []events.Receipt {
 		published <- es[0]
 		return make([]events.Receipt, len(es))
 	}

@@ -102,7 +102,7 @@ func TestALossIsNotifiedOnceAndDelaysTheRecovery(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	published := make(chan events.Event, 9)
-	r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
+	r.runner.notifier.Publish = func(_ context.Context, es []events.Event, _ bool) []events.Receipt {
 		published <- es[0]
 		return make([]events.Receipt, 1)
 	}
@@ -148,7 +148,7 @@ func TestALossDoesNotRepeatTheNoticeOfAnOutage(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	published := make(chan string, 9)
-	r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
+	r.runner.notifier.Publish = func(_ context.Context, es []events.Event, _ bool) []events.Receipt {
 		published <- es[0].ID
 		return make([]events.Receipt, 1)
 	}

@@ -369,7 +369,7 @@ func BenchmarkSources(b *testing.B) {
 		s := newNodeFixture(b)
 		p := eventlog.NewPublisher(s.store)
 		benchPublish(b, func() error {
-			return p.Publish(s.ctx, []events.Event{{Topic: "t", Data: data}})[0].Err
+			return p.Publish(s.ctx, []events.Event{{Topic: "t", Data: data}}, false)[0].Err
 		})
 		benchDeliver(b, func(r *receiver) { s.hold(r, `, "concurrency": 100`, nil) })
 	})

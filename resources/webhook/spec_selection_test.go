@@ -76,7 +76,7 @@ func TestUnselectedEventsAreWithheld(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newRig(t, etcdtest.Start(t).Endpoints())
-			r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
+			r.runner.notifier.Publish = func(_ context.Context, es []events.Event, _ bool) []events.Receipt {
 				t.Errorf("want no copy or notice, got %s", es[0].Data)
 				return make([]events.Receipt, len(es))
 			}
@@ -153,7 +153,7 @@ func TestFailedExpressions(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	var copies atomic.Int64
-	r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
+	r.runner.notifier.Publish = func(_ context.Context, es []events.Event, _ bool) []events.Receipt {
 		if copies.Add(int64(len(es))) > 1 || !strings.Contains(string(es[0].Data), `{"n":2}`) {
 			t.Errorf("want only a copy of event 2, got %s among %d", es[0].Data, copies.Load())
 		}

@@ -26,7 +26,7 @@ func TestHangingCopiesLeaveConnectionsFree(t *testing.T) {
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	var published, posted atomic.Int64
 	allPublished, respond := make(chan struct{}), make(chan struct{})
-	r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
+	r.runner.notifier.Publish = func(_ context.Context, es []events.Event, _ bool) []events.Receipt {
 		if published.Add(int64(len(es))) == n {
 			close(allPublished)
 		}
@@ -65,7 +65,7 @@ func TestCopiesLeaveRoomForNotices(t *testing.T) {
 	var published atomic.Int64
 	blocked, unblock := context.WithCancel(r.ctx)
 	defer unblock()
-	r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
+	r.runner.notifier.Publish = func(_ context.Context, es []events.Event, _ bool) []events.Receipt {
 		<-blocked.Done()
 		if published.Add(int64(len(es))); len(es) >= fullBatch {
 			t.Errorf("want fewer than %d copies in a batch, got %d", fullBatch, len(es))

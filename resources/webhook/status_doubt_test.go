@@ -19,7 +19,7 @@ func TestDoubtNoticesAreBounded(t *testing.T) {
 		b := newLaneFixture(t, func(s *spec) { s.Concurrency, s.InDoubt, s.Ordering = 10, doubtHold, orderNone })
 		b.lane.onFate = func(string, *delivery) {}
 		published, failure := 0, errors.New("etcd is full")
-		runner := &Runner{env: &kindenv.Env{Log: slog.New(slog.DiscardHandler)}, notifier: notice.NewNotifier(nil, func(context.Context, []events.Event) []events.Receipt {
+		runner := &Runner{env: &kindenv.Env{Log: slog.New(slog.DiscardHandler)}, notifier: notice.NewNotifier(nil, func(context.Context, []events.Event, bool) []events.Receipt {
 			if failure == nil {
 				published++
 			}

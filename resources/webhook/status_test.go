@@ -29,7 +29,7 @@ func TestNotices(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	reported := make(chan events.Event, 9)
-	r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
+	r.runner.notifier.Publish = func(_ context.Context, es []events.Event, _ bool) []events.Receipt {
 		for _, e := range es {
 			reported <- e
 		}
@@ -152,7 +152,7 @@ func TestIdleWebhookPublishesItsFailureNotice(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	reported := make(chan string, 9)
-	r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
+	r.runner.notifier.Publish = func(_ context.Context, es []events.Event, _ bool) []events.Receipt {
 		reported <- es[0].Type
 		return make([]events.Receipt, len(es))
 	}
@@ -214,7 +214,7 @@ func checkNoticesOf401(t *testing.T, fields string, failures ...string) {
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	published := make(chan string, 9)
 	var ids sync.Map
-	r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
+	r.runner.notifier.Publish = func(_ context.Context, es []events.Event, _ bool) []events.Receipt {
 		if _, duplicate := ids.LoadOrStore(es[0].ID, true); !duplicate {
 			published <- es[0].Type
 		}

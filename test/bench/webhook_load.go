@@ -45,7 +45,7 @@ func (l *loader) nextEvents(n, topics int) []events.Event {
 }
 
 func (l *loader) publish(ctx context.Context, es []events.Event) error {
-	for _, r := range l.publisher.Publish(ctx, es) {
+	for _, r := range l.publisher.Publish(ctx, es, false) {
 		if r.Err != nil {
 			return r.Err
 		}

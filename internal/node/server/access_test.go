@@ -71,7 +71,9 @@ func startSecuredNode(t *testing.T, id string, o AccessOptions, holds ...string)
 	g.url = map[string]string{"": "http://", "https": "https://"}[self.Scheme] + g.addr
 	handler := New(Options{
 		Cluster: g.cluster(), Metrics: http.NotFoundHandler(), Node: id, Access: access, Log: o.Log,
-		Control: g.control(control.Config{Publish: func(_ context.Context, es []events.Event) []events.Receipt { return make([]events.Receipt, len(es)) }}),
+		Control: g.control(control.Config{Publish: func(_ context.Context, es []events.Event, _ bool) []events.Receipt {
+			return make([]events.Receipt, len(es))
+		}}),
 		Send: func(_ context.Context, to string, _ []byte, _ bool) (int64, error) {
 			if !slices.Contains(holds, to) {
 				return 0, errNotHeldForTest

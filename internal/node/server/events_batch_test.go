@@ -24,7 +24,7 @@ type batchNode struct {
 	log         strings.Builder
 }
 
-func (n *batchNode) publish(_ context.Context, all []events.Event) []events.Receipt {
+func (n *batchNode) publish(_ context.Context, all []events.Event, _ bool) []events.Receipt {
 	n.largestPart = max(n.largestPart, len(all))
 	receipts := make([]events.Receipt, len(all))
 	for i, e := range all {

@@ -202,7 +202,7 @@ func TestPublishAppliesBackpressure(t *testing.T) {
 	begun, end := make(chan struct{}), make(chan struct{})
 	server := httptest.NewServer(New(Options{
 		Cluster: newNode().cluster(), Node: "a", Metrics: http.NotFoundHandler(),
-		Control: newNode().control(control.Config{Publish: func(_ context.Context, es []events.Event) []events.Receipt {
+		Control: newNode().control(control.Config{Publish: func(_ context.Context, es []events.Event, _ bool) []events.Receipt {
 			begun <- struct{}{}
 			<-end
 			return make([]events.Receipt, len(es))
@@ -336,7 +336,7 @@ func TestFullTopicIsReported(t *testing.T) {
 	h := New(Options{
 		Cluster: newNode().cluster(), Node: "a", Metrics: http.NotFoundHandler(),
 		Control: newNode().control(control.Config{
-			Publish: func(context.Context, []events.Event) []events.Receipt { return []events.Receipt{{ID: "e"}} },
+			Publish: func(context.Context, []events.Event, bool) []events.Receipt { return []events.Receipt{{ID: "e"}} },
 			TopicFull: func(_ context.Context, topic string) error {
 				if topic == "full" {
 					return errors.New("webhooks are behind")

@@ -35,7 +35,7 @@ type Config struct {
 	Etcd    *lease.Store  // nil in drmtest and offline, where neither webhook nor trim runs
 	Topics  *eventlog.Log // nil if Etcd is
 	Book    *state.Book
-	Publish func(context.Context, []events.Event) []events.Receipt // also to a topic that is full
+	Publish eventlog.PublishFunc // also to a topic that is full
 	// TopicFull returns an error while a topic takes no more events. It is nil if Etcd is.
 	TopicFull    func(ctx context.Context, topic string) error
 	WorkingNodes func() int                       // the nodes that share the cluster's rate limits
@@ -78,7 +78,9 @@ func New(c Config) *Env {
 func Offline() Config {
 	return Config{
 		Agent: "drm/" + build.Current().Version, Origin: "drm", Book: state.New(state.EmptyStore{}, state.Options{}),
-		Publish:      func(_ context.Context, all []events.Event) []events.Receipt { return make([]events.Receipt, len(all)) },
+		Publish: func(_ context.Context, all []events.Event, _ bool) []events.Receipt {
+			return make([]events.Receipt, len(all))
+		},
 		WorkingNodes: func() int { return 1 }, Runners: func() map[string]cluster.Runner { return nil },
 		Guard: &egress.Guard{}, Stdout: io.Discard, Log: slog.New(slog.DiscardHandler),
 	}

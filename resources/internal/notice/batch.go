@@ -48,7 +48,7 @@ func (n *Notifier) sendBatch(ctx context.Context, all []events.Event) batchResul
 		sorted[i] = all[from]
 	}
 	errs := make([]error, len(all))
-	for i, receipt := range n.Publish(ctx, sorted) {
+	for i, receipt := range n.Publish(ctx, sorted, false) {
 		errs[order[i]] = receipt.Err
 	}
 	return batchResult{errs, ctx.Err() != nil}

@@ -23,7 +23,7 @@ func TestConcurrentNoticesShareRequests(t *testing.T) {
 		const count, refusedID = 3 * maxBatch, "n7"
 		errRefused := errors.New("refused")
 		var calls, inFlight atomic.Int64
-		n := NewNotifier(nil, func(ctx context.Context, all []events.Event) []events.Receipt {
+		n := NewNotifier(nil, func(ctx context.Context, all []events.Event, _ bool) []events.Receipt {
 			defer inFlight.Add(-1)
 			if calls.Add(1); inFlight.Add(1) > 1 || !slices.IsSortedFunc(all, func(a, b events.Event) int { return strings.Compare(a.ID, b.ID) }) {
 				t.Error("want one sorted batch at a time")

@@ -26,6 +26,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/resources/internal/fence"
@@ -83,14 +84,14 @@ func NewEvent(key cluster.Key, topic, typ, id string, d Data) events.Event {
 // Notifier holds the dependencies that the notices of many resources share.
 type Notifier struct {
 	Book    *state.Book
-	Publish func(context.Context, []events.Event) []events.Receipt
+	Publish eventlog.PublishFunc
 	Log     *slog.Logger
 
 	batcher *limit.Batcher[events.Event, batchResult]
 }
 
 // NewNotifier returns a Notifier with the given fields.
-func NewNotifier(book *state.Book, publish func(context.Context, []events.Event) []events.Receipt, log *slog.Logger) *Notifier {
+func NewNotifier(book *state.Book, publish eventlog.PublishFunc, log *slog.Logger) *Notifier {
 	return &Notifier{book, publish, log, limit.NewBatcher[events.Event, batchResult](maxBatch, maxBatchesInFlight)}
 }
 

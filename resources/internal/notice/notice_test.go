@@ -57,7 +57,7 @@ type scenario struct {
 	ids, types []string
 }
 
-func (s *scenario) publish(_ context.Context, all []events.Event) []events.Receipt {
+func (s *scenario) publish(_ context.Context, all []events.Event, _ bool) []events.Receipt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e, down := all[0], time.Now().Before(s.downUntil)

@@ -87,7 +87,7 @@ func (f *movingFeed) open(t *testing.T, config Config, to string, state sinkStat
 			}
 			return err
 		},
-		Publish: func(ctx context.Context, batch []events.Event) (receipts []events.Receipt) {
+		Publish: func(ctx context.Context, batch []events.Event, _ bool) (receipts []events.Receipt) {
 			err := f.respond(ctx, len(batch))
 			for range batch {
 				receipts = append(receipts, events.Receipt{Err: err})

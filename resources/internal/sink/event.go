@@ -16,7 +16,6 @@ import (
 	"github.com/drm-cluster/drm/internal/base/cloudevent"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/scan"
-	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/expr"
@@ -101,16 +100,16 @@ func (t *eventTarget) send(ctx context.Context, batch []Message) error {
 		all[i] = newEvent(topics[i], m)
 		all[i].Type = chooseType(types[i], m)
 	}
-	return t.set.publishEvents(eventlog.WithAdmission(ctx, t.set.Full != nil), all, batch)
+	return t.set.publishEvents(ctx, all, batch, t.set.Full != nil)
 }
 
 var topicSyntax = &nameSyntax{escape: expr.EscapeTopic, shortenAll: true}
 
 // publishEvents publishes all, where all[i] was made from batch[i]. It returns a *refusalError for events that can
 // never be published: invalid ones, oversized ones, and those whose ID belongs to a different event.
-func (s *Set) publishEvents(ctx context.Context, all []events.Event, batch []Message) error {
+func (s *Set) publishEvents(ctx context.Context, all []events.Event, batch []Message, isAdmitted bool) error {
 	var refused *refusalError
-	for i, r := range s.Publish(ctx, all) {
+	for i, r := range s.Publish(ctx, all, isAdmitted) {
 		switch {
 		case r.Err == nil, errors.Is(r.Err, events.ErrConflict) && sameMessage(r.Found, all[i], batch[i]):
 		case errors.Is(r.Err, events.ErrInvalid), errors.Is(r.Err, events.ErrTooLarge), errors.Is(r.Err, events.ErrConflict):
@@ -170,7 +169,7 @@ func (s Sink) deadLetter(ctx context.Context, lost []Message, reason error) ([]M
 	}
 	backoff := s.spec.backoff()
 	for fence.Cause(ctx) == nil {
-		err := s.set.publishEvents(ctx, all, lost)
+		err := s.set.publishEvents(ctx, all, lost, false)
 		if err == nil {
 			return nil, nil
 		}

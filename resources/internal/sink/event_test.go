@@ -162,8 +162,8 @@ func TestTopicOfAnyResource(t *testing.T) {
 func TestEventsAreAdmittedByBackpressure(t *testing.T) {
 	for want, full := range map[bool]func(context.Context, string) error{true: func(context.Context, string) error { return nil }, false: nil} {
 		got := !want
-		s := NewSet(Options{Full: full, Publish: func(ctx context.Context, all []events.Event) []events.Receipt {
-			got = eventlog.IsAdmitted(ctx)
+		s := NewSet(Options{Full: full, Publish: func(_ context.Context, all []events.Event, isAdmitted bool) []events.Receipt {
+			got = isAdmitted
 			return make([]events.Receipt, len(all))
 		}}).open(readSpec(t, `{"type": "event", "topic": "all"}`), ignore)
 		if err := deliver(t.Context(), s, sampleMessages(1)); err != nil || got != want {

@@ -189,7 +189,7 @@ func TestNamelessMessage(t *testing.T) {
 			owner, count := &gatedStdout{dropped: map[string]int{}}, metertest.New()
 			set := NewSet(Options{
 				Meter: count.Meter,
-				Publish: func(_ context.Context, all []events.Event) []events.Receipt {
+				Publish: func(_ context.Context, all []events.Event, _ bool) []events.Receipt {
 					for _, e := range all {
 						if e.Type == "a" || e.Type == "b" {
 							e.Topic += "/" + e.Type
@@ -234,7 +234,9 @@ func TestEveryTopicHasBackpressure(t *testing.T) {
 	set := NewSet(Options{Full: func(_ context.Context, topic string) error {
 		asked = append(asked, topic)
 		return nil
-	}, Publish: func(_ context.Context, all []events.Event) []events.Receipt { return make([]events.Receipt, len(all)) }})
+	}, Publish: func(_ context.Context, all []events.Event, _ bool) []events.Receipt {
+		return make([]events.Receipt, len(all))
+	}})
 	s := set.open(readSpec(t, `{"type": "event", "topic": "${data}"}`), ignore)
 	if err := s.attempt(t.Context(), makeMessages("a", "b", "a")); err != nil || !slices.Equal(asked, []string{"a", "b"}) {
 		t.Errorf("checked the topics %v (%v), want a and b", asked, err)

@@ -454,7 +454,7 @@ func TestEndsWhileWaiting(t *testing.T) {
 	stream := natstest.CreateStream(t, srv.JetStream(t), "FEED", "feed")
 	set := newLocalSet(Options{
 		Full: func(context.Context, string) error { return nil },
-		Publish: func(_ context.Context, es []events.Event) []events.Receipt {
+		Publish: func(_ context.Context, es []events.Event, _ bool) []events.Receipt {
 			t.Error("an event was published")
 			return make([]events.Receipt, len(es))
 		},

@@ -36,7 +36,7 @@ func newPickySink(t *testing.T, fields string, spec *BufferSpec) *pickySink {
 	return p
 }
 
-func (p *pickySink) publish(_ context.Context, all []events.Event) []events.Receipt {
+func (p *pickySink) publish(_ context.Context, all []events.Event, _ bool) []events.Receipt {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	receipts := make([]events.Receipt, len(all))

@@ -34,8 +34,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/metrics/rates"
 	"github.com/drm-cluster/drm/resources/internal/fence"
@@ -83,7 +83,7 @@ type Options struct {
 	Clients *httpclient.Clients
 	NATS    *natsconn.Conns
 	Redis   *redisconn.Dialer
-	Publish func(context.Context, []events.Event) []events.Receipt
+	Publish eventlog.PublishFunc
 	Full    func(ctx context.Context, topic string) error
 	Meter   metrics.Meter
 	Sample  *sample.Run

@@ -241,6 +241,6 @@ func (s *Set) open(spec Spec, onAttempt func(error)) Sink {
 }
 
 // failToPublish is Options.Publish while etcd is down.
-func failToPublish(_ context.Context, all []events.Event) []events.Receipt {
+func failToPublish(_ context.Context, all []events.Event, _ bool) []events.Receipt {
 	return slices.Repeat([]events.Receipt{{Err: errors.New("etcd is down")}}, len(all))
 }
