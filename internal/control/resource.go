@@ -228,7 +228,7 @@ func (r *Resource) Differs(other *Resource) bool {
 		r.Phase != other.Phase || r.State != other.State || r.Reason() != other.Reason()
 }
 
-// RunningState returns State with running in place of held, which is how the HTTP API and the library were released.
+// RunningState returns State with running in place of held, as the HTTP API and the library document it.
 func (r *Resource) RunningState() string {
 	if r.State == StateHeld && r.Phase != Unknown {
 		return string(Running)
