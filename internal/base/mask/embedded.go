@@ -140,18 +140,11 @@ var (
 // 2026-01-31T12:00:00Z do.
 func isPlain(text string) bool {
 	for run := range strings.FieldsFuncSeq(text, func(r rune) bool { return r > unicode.MaxASCII || !isAlphanumeric(byte(r)) }) {
-		if !isSimpleRun(run) && !plainRun().MatchString(run) {
+		if !plainRun().MatchString(run) {
 			return false
 		}
 	}
 	return strings.Count(text, "-") < 4 || !uuidStart().MatchString(text)
-}
-
-// isSimpleRun reports whether run is one of the most common matches of plainRun, such as orders, BTC, v1 or 2026.
-func isSimpleRun(run string) bool {
-	word := strings.TrimRightFunc(run, unicode.IsDigit)
-	isOneCase := strings.TrimFunc(word, unicode.IsLower) == "" || strings.TrimFunc(word, unicode.IsUpper) == ""
-	return len(run) <= 12 && (word == "" || isOneCase && len(run)-len(word) <= 4)
 }
 
 var (
@@ -171,11 +164,8 @@ type pair struct {
 	isEquals, isQuotedName, isSpaced bool // isSpaced: before the value
 }
 
-// listPairs returns the pairs in text. Each is a match of
-//
-//	[A-Za-z_][\w.%\[\]-]*\\*["']?[ \t]*[=:][ \t]*
-//
-// and is read backwards from its "=" or ":", because that expression would be tried at every letter.
+// listPairs returns the pairs in text, such as key=, "user.name": and a[0] =. It reads each backwards from its "=" or
+// ":", because a regular expression, such as the one in FuzzShortcuts, would be tried at every letter.
 func listPairs(text string) (pairs []pair) {
 	for done := 0; ; {
 		n := strings.IndexAny(text[done:], "=:")
@@ -288,23 +278,13 @@ func (f *finder) findElements() {
 	}
 }
 
-const hostAndPath = `[^\s/?#;"'<>]*([^\s?#;"'<>\\]*)`
-
-var (
-	// urlWithUser matches a URL up to its query, with the user (group 1), the password (2 or 3) and the path (4). Group 3
-	// is a password with an unescaped "/", "?" or "#", which a port can't be taken for.
-	urlWithUser = newSearch(`://(?:([^\s/?#@:\[]*)(?::([^\s/?#]*)|:(\d*[^\s\d/?#;][^\s@]{0,200}))?@)?`+hostAndPath, "://")
-	// urlWithoutUser is a faster urlWithUser for a text without "@". Its first three groups never match.
-	urlWithoutUser = newSearch(`://(?:(@)(@)(@))?`+hostAndPath, "://")
-)
+// urlParts matches a URL up to its query, with the user (group 1), the password (2 or 3) and the path (4). Group 3 is a
+// password with an unescaped "/", "?" or "#", which a port can't be taken for.
+var urlParts = newSearch(`://(?:([^\s/?#@:\[]*)(?::([^\s/?#]*)|:(\d*[^\s\d/?#;][^\s@]{0,200}))?@)?[^\s/?#;"'<>]*([^\s?#;"'<>\\]*)`, "://")
 
 // findInURLs judges the credentials and path segments of URLs. It returns the text without them and without the hosts.
 func (f *finder) findInURLs() (rest []byte) {
 	rest = []byte(f.text)
-	urlParts := urlWithoutUser
-	if strings.Contains(f.bare, "@") {
-		urlParts = urlWithUser
-	}
 	for _, at := range urlParts.findAll(f.bare) {
 		if at[2] >= 0 {
 			f.judgeValue(at[2], at[3], harmless, true)

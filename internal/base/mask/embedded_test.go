@@ -1,7 +1,6 @@
 package mask
 
 import (
-	"reflect"
 	"regexp"
 	"slices"
 	"testing"
@@ -16,7 +15,7 @@ func FuzzShortcuts(f *testing.F) {
 		spec, _ := splitCase(marked)
 		f.Add(spec)
 	}
-	for _, text := range []string{"1a.b\\\\' \t= c:d==e", "PASS a", "AUTH a", "|554=a", "--token a", "key='a' value='b", "<name>a</name><value>b", "nil", "a12345", "12345a"} {
+	for _, text := range []string{"1a.b\\\\' \t= c:d==e", "PASS a", "AUTH a", "|554=a", "--token a", "key='a' value='b", "<name>a</name><value>b", "nil"} {
 		f.Add(text)
 	}
 	pairStart := regexp.MustCompile(`([A-Za-z_][\w.%\[\]-]*)(\\*["']?)[ \t]*([=:])[ \t]*`)
@@ -28,17 +27,9 @@ func FuzzShortcuts(f *testing.F) {
 		if got := listPairs(text); !slices.Equal(got, want) {
 			t.Errorf("%q has the pairs %v; want %v", text, got, want)
 		}
-		for _, s := range []search{labelledValue, passwordPlaces, expression, startTag, urlWithUser} {
+		for _, s := range []search{labelledValue, passwordPlaces, expression, startTag, urlParts} {
 			if !s.hasSign(text) && s.pattern().MatchString(text) {
 				t.Errorf("%q matches %s without one of its signs", text, s.pattern())
-			}
-		}
-		if !slices.Contains([]byte(text), '@') && !reflect.DeepEqual(urlWithoutUser.findAll(text), urlWithUser.findAll(text)) {
-			t.Errorf("%q has the URLs %v; want %v", text, urlWithoutUser.findAll(text), urlWithUser.findAll(text))
-		}
-		for _, run := range regexp.MustCompile(`[A-Za-z0-9]+`).FindAllString(text, -1) {
-			if isSimpleRun(run) && !plainRun().MatchString(run) {
-				t.Errorf("%q counts as simple, but is not plain", run)
 			}
 		}
 	})
