@@ -154,20 +154,39 @@ func (m *Meter) Send(sink string, took time.Duration, ok bool) {
 // Block counts one connection that the egress guard refused.
 func (m *Meter) Block(reason string) { m.series().blocked(reason).Inc() }
 
-// The results of an attempt to deliver an event.
+// The results of an attempt to deliver an event, and of a poll request, that has got a response.
 const (
-	Attempt2xx     = "2xx"
-	Attempt3xx     = "3xx" // or a nonstandard status
-	Attempt4xx     = "4xx" // except 429
-	Attempt429     = "429"
-	Attempt5xx     = "5xx"
+	Status2xx = "2xx"
+	Status3xx = "3xx" // or a nonstandard status
+	Status4xx = "4xx" // except 429
+	Status429 = "429"
+	Status5xx = "5xx"
+)
+
+// StatusResult returns the result for an HTTP status.
+func StatusResult(status int) string {
+	switch {
+	case status == http.StatusTooManyRequests:
+		return Status429
+	case status/100 == 2:
+		return Status2xx
+	case status/100 == 4:
+		return Status4xx
+	case status/100 == 5:
+		return Status5xx
+	}
+	return Status3xx
+}
+
+// The other results of an attempt to deliver an event.
+const (
 	AttemptNotSent = "not_sent" // certainly nothing was sent
 	AttemptInDoubt = "in_doubt" // the request may have arrived
 )
 
 // AttemptResults returns all results of a delivery attempt.
 func AttemptResults() []string {
-	return []string{Attempt2xx, Attempt3xx, Attempt4xx, Attempt429, Attempt5xx, AttemptNotSent, AttemptInDoubt}
+	return []string{Status2xx, Status3xx, Status4xx, Status429, Status5xx, AttemptNotSent, AttemptInDoubt}
 }
 
 // The outcomes of an event for a webhook.
@@ -256,37 +275,23 @@ func (m *Meter) Breaker(from, to string) {
 // Gap counts one occurrence of events being deleted before they were delivered.
 func (m *Meter) Gap() { m.series().eventGaps.Inc() }
 
-// The results of a poll request.
+// The results that only a poll request has.
 const (
-	Poll2xx    = "2xx"
 	Poll304    = "304"
-	Poll3xx    = "3xx" // or a nonstandard status
-	Poll4xx    = "4xx" // except 429
-	Poll429    = "429"
-	Poll5xx    = "5xx"
 	PollFailed = "failed" // no response, or a truncated or oversized one
 )
 
 // PollResults returns all results of a poll request.
 func PollResults() []string {
-	return []string{Poll2xx, Poll304, Poll3xx, Poll4xx, Poll429, Poll5xx, PollFailed}
+	return []string{Status2xx, Poll304, Status3xx, Status4xx, Status429, Status5xx, PollFailed}
 }
 
 // PollResult returns the poll result for an HTTP status.
 func PollResult(status int) string {
-	switch {
-	case status == http.StatusNotModified:
+	if status == http.StatusNotModified {
 		return Poll304
-	case status == http.StatusTooManyRequests:
-		return Poll429
-	case status/100 == 2:
-		return Poll2xx
-	case status/100 == 4:
-		return Poll4xx
-	case status/100 == 5:
-		return Poll5xx
 	}
-	return Poll3xx
+	return StatusResult(status)
 }
 
 // Poll records one poll request.

@@ -81,7 +81,7 @@ func TestMeter(t *testing.T) {
 func TestDeliveryMeter(t *testing.T) {
 	m := newTestMetrics(cluster.Stats{})
 	meter := m.meter
-	meter.Attempt(Attempt5xx, 2*time.Second)
+	meter.Attempt(Status5xx, 2*time.Second)
 	meter.Delivery(FateWaiting)
 	meter.Lag(-time.Second)
 	meter.InDoubt(3)

@@ -46,16 +46,8 @@ func (o outcome) metricLabel() string {
 		return metrics.AttemptInDoubt
 	case o.status == 0:
 		return metrics.AttemptNotSent
-	case o.status == 429:
-		return metrics.Attempt429
-	case o.status/100 == 2:
-		return metrics.Attempt2xx
-	case o.status/100 == 4:
-		return metrics.Attempt4xx
-	case o.status/100 == 5:
-		return metrics.Attempt5xx
 	}
-	return metrics.Attempt3xx
+	return metrics.StatusResult(o.status)
 }
 
 // failureCause classifies a failed attempt by whether the endpoint or the event is at fault.

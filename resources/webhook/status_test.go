@@ -119,7 +119,7 @@ func TestFailuresAndLossesAreReported(t *testing.T) {
 	}
 	wait.UntilState(t, "one attempt is counted as 4xx", func() (bool, string) {
 		attempts := r.count.Counts("drm_delivery_attempts_total", "result")
-		return maps.Equal(attempts, map[string]int{metrics.Attempt4xx: 1}), fmt.Sprint(attempts)
+		return maps.Equal(attempts, map[string]int{metrics.Status4xx: 1}), fmt.Sprint(attempts)
 	})
 	answers <- http.StatusBadRequest
 	answers <- http.StatusBadRequest
