@@ -9,26 +9,18 @@ import (
 var certificateDesc = newGaugeDesc("drm_certificate_expiry_timestamp_seconds",
 	"Unix time at which the first certificate with this use expires; absent for a use without certificates.", "use")
 
-// CollectCertificates registers the gauge of certificates, which calls read at each scrape.
+// CollectCertificates registers the gauge of certificates, which has the earliest expiry for each use. It calls read
+// at each scrape.
 func (m *Metrics) CollectCertificates(read func() []certs.Expiry) {
-	m.registry.MustRegister(certificateCollector(read))
-}
-
-// certificateCollector exports the earliest expiry for each use of certificates.
-type certificateCollector func() []certs.Expiry
-
-// Describe implements prometheus.Collector.
-func (certificateCollector) Describe(ch chan<- *prometheus.Desc) { ch <- certificateDesc }
-
-// Collect implements prometheus.Collector.
-func (c certificateCollector) Collect(ch chan<- prometheus.Metric) {
-	first := map[string]int64{}
-	for _, e := range c() {
-		if at, known := first[e.Use]; !known || e.At.Unix() < at {
-			first[e.Use] = e.At.Unix()
+	registerCollector(m.registry, func(ch chan<- prometheus.Metric) {
+		first := map[string]int64{}
+		for _, e := range read() {
+			if at, known := first[e.Use]; !known || e.At.Unix() < at {
+				first[e.Use] = e.At.Unix()
+			}
 		}
-	}
-	for use, at := range first {
-		ch <- prometheus.MustNewConstMetric(certificateDesc, prometheus.GaugeValue, float64(at), use)
-	}
+		for use, at := range first {
+			ch <- prometheus.MustNewConstMetric(certificateDesc, prometheus.GaugeValue, float64(at), use)
+		}
+	}, certificateDesc)
 }

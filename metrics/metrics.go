@@ -124,6 +124,25 @@ func (m *Metrics) Name(node string) {
 	}).Set(1)
 }
 
+// collector emits metrics that are computed at each scrape. It lists them in descs, so that the registry can refuse a
+// name that is used twice.
+type collector struct {
+	prometheus.CollectorFunc
+	descs []*prometheus.Desc
+}
+
+// registerCollector registers the metrics descs, which collect emits at each scrape.
+func registerCollector(to prometheus.Registerer, collect prometheus.CollectorFunc, descs ...*prometheus.Desc) {
+	to.MustRegister(collector{collect, descs})
+}
+
+// Describe implements prometheus.Collector.
+func (c collector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range c.descs {
+		ch <- d
+	}
+}
+
 // otherLabel replaces every label value that is not known in advance.
 const otherLabel = "other"
 

@@ -45,7 +45,7 @@ func CheckResourcePatterns(patterns []string) error {
 // receive the node's events.
 func CollectResources(registry prometheus.Registerer, patterns []string, counts *rates.Rates) (observe func(cluster.Event)) {
 	c := &resourceCollector{patterns: patterns, counts: counts, running: map[cluster.Key]int{}}
-	registry.MustRegister(c)
+	registerCollector(registry, c.collect, append(resourceCounters[:], resourceLastMessage, resourcesOmitted)...)
 	return c.observe
 }
 
@@ -75,15 +75,8 @@ func (c *resourceCollector) observe(e cluster.Event) {
 	}
 }
 
-// Describe implements prometheus.Collector.
-func (*resourceCollector) Describe(to chan<- *prometheus.Desc) {
-	for _, desc := range append(resourceCounters[:], resourceLastMessage, resourcesOmitted) {
-		to <- desc
-	}
-}
-
-// Collect implements prometheus.Collector. Above the limit, the resources of earlier patterns take precedence.
-func (c *resourceCollector) Collect(to chan<- prometheus.Metric) {
+// collect emits the series. Above the limit, the resources of earlier patterns take precedence.
+func (c *resourceCollector) collect(to chan<- prometheus.Metric) {
 	c.mu.Lock()
 	running := maps.Clone(c.running)
 	c.mu.Unlock()

@@ -36,27 +36,15 @@ var (
 // CollectSchedules registers the metrics of schedules, which call read at each scrape. read returns false if the
 // schedules are unknown. It may be called concurrently, and delays the scrape for as long as it blocks.
 func (m *Metrics) CollectSchedules(read func() (schedules []control.Schedule, known bool)) {
-	m.registry.MustRegister(scheduleCollector(read))
+	registerCollector(m.registry, func(ch chan<- prometheus.Metric) {
+		if schedules, known := read(); known {
+			emitSchedules(ch, schedules)
+		}
+	}, schedulesDesc, lastSuccessDesc, nextDesc, lastRunDesc, scheduleFailuresDesc, pausedDesc, processesDesc, problemDesc)
 }
 
-// scheduleCollector converts the reports of schedules to metrics at each scrape.
-type scheduleCollector func() ([]control.Schedule, bool)
-
-// Describe implements prometheus.Collector.
-func (scheduleCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{
-		schedulesDesc, lastSuccessDesc, nextDesc, lastRunDesc, scheduleFailuresDesc, pausedDesc, processesDesc, problemDesc,
-	} {
-		ch <- d
-	}
-}
-
-// Collect implements prometheus.Collector.
-func (c scheduleCollector) Collect(ch chan<- prometheus.Metric) {
-	schedules, known := c()
-	if !known {
-		return
-	}
+// emitSchedules converts the reports of schedules to metrics.
+func emitSchedules(ch chan<- prometheus.Metric, schedules []control.Schedule) {
 	emit := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}

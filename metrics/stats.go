@@ -86,7 +86,9 @@ func (m *Metrics) Collect(stats func() cluster.Stats) {
 			c.seenLabels[[2]string{kind, state}] = true
 		}
 	}
-	m.registry.MustRegister(c)
+	registerCollector(m.registry, c.collect,
+		heldDesc, invalidDesc, troubledDesc, troubledAgeDesc, weightRatioDesc, resourcesDesc, nodesDesc, unheldDesc, unheldAgeDesc,
+		trustDesc, leasesDesc, plannedDesc, revisionDesc, staleDesc, updatedDesc, crashesDesc, expiryDesc)
 }
 
 // statsCollector converts cluster.Stats to gauges at each scrape.
@@ -101,18 +103,8 @@ type statsCollector struct {
 	seenLabels map[[2]string]bool
 }
 
-// Describe lists the gauges, so that the registry can refuse a name used twice.
-func (c *statsCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{
-		heldDesc, invalidDesc, troubledDesc, troubledAgeDesc, weightRatioDesc, resourcesDesc, nodesDesc, unheldDesc, unheldAgeDesc,
-		trustDesc, leasesDesc, plannedDesc, revisionDesc, staleDesc, updatedDesc, crashesDesc, expiryDesc,
-	} {
-		ch <- d
-	}
-}
-
-// Collect reads the stats once, so that all gauges of a scrape are as of the same moment.
-func (c *statsCollector) Collect(ch chan<- prometheus.Metric) {
+// collect reads the stats once, so that all gauges of a scrape are as of the same moment.
+func (c *statsCollector) collect(ch chan<- prometheus.Metric) {
 	s, now := c.stats(), time.Now()
 	emit := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)

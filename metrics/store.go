@@ -106,20 +106,11 @@ var endpointDesc = newGaugeDesc("drm_etcd_endpoint_up",
 
 // CollectEndpoints registers drm_etcd_endpoint_up. read returns lease.Store.EndpointErrors, and must not block.
 func CollectEndpoints(m *Metrics, read func() map[string]error) {
-	m.registry.MustRegister(endpointCollector(read))
-}
-
-// endpointCollector exports the state of each endpoint of etcd.
-type endpointCollector func() map[string]error
-
-// Describe implements prometheus.Collector.
-func (endpointCollector) Describe(ch chan<- *prometheus.Desc) { ch <- endpointDesc }
-
-// Collect implements prometheus.Collector.
-func (c endpointCollector) Collect(ch chan<- prometheus.Metric) {
-	for endpoint, err := range c() {
-		ch <- prometheus.MustNewConstMetric(endpointDesc, prometheus.GaugeValue, boolToFloat(err == nil), endpoint)
-	}
+	registerCollector(m.registry, func(ch chan<- prometheus.Metric) {
+		for endpoint, err := range read() {
+			ch <- prometheus.MustNewConstMetric(endpointDesc, prometheus.GaugeValue, boolToFloat(err == nil), endpoint)
+		}
+	}, endpointDesc)
 }
 
 // stateMetrics are the metrics of the state that holders store in etcd.
