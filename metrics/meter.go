@@ -234,11 +234,7 @@ func (m *Meter) Delivery(fate string) { m.series().outcomes(fate).Inc() }
 func (m *Meter) Lag(d time.Duration) { m.series().lag.Observe(max(d, 0).Seconds()) }
 
 // InDoubt adds n to the deliveries that are in doubt.
-func (m *Meter) InDoubt(n int) {
-	if n != 0 {
-		m.series().inDoubt.Add(float64(n))
-	}
-}
+func (m *Meter) InDoubt(n int) { m.series().inDoubt.Add(float64(n)) }
 
 // Disable records that a webhook became disabled (off is true) or is no longer disabled.
 func (m *Meter) Disable(off bool) {

@@ -247,9 +247,6 @@ func (s Sink) attempt(ctx context.Context, batch []Message) error {
 // rates.
 func (s Sink) countAttempt(batch []Message, took time.Duration, err error) {
 	s.set.Meter.Send(s.spec.Type, took, err == nil)
-	if s.set.Meter.Rates == nil {
-		return
-	}
 	kind, id, _ := strings.Cut(strings.TrimPrefix(batch[0].Source, "drm/"), "/")
 	accepted, failed := 0, 1
 	switch e := err.(type) { //nolint:errorlint // they are never wrapped
