@@ -9,6 +9,7 @@ import (
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 const (
@@ -119,7 +120,7 @@ func (d *delivery) queueItem(p *page, item any, id string, mayReturn bool) {
 	case isKnown && !needsRefresh:
 	case needsRefresh, d.isExisting(p):
 		d.refresh = append(d.refresh, key)
-	case d.queueMessage(p, item, pipeline.Item{ID: id, Type: typeItem}, key, mayReturn):
+	case d.queueMessage(p, item, sink.Item{ID: id, Type: typeItem}, key, mayReturn):
 		d.store.unsettled = append(d.store.unsettled, queuedItem{key, d.feed.Position()})
 		d.added++
 	default:
@@ -132,7 +133,7 @@ func (d *delivery) queueItem(p *page, item any, id string, mayReturn bool) {
 
 // queueMessage applies filter and transform to data, which is an item or the body of p. It queues the result as i, and
 // reports whether it did. key identifies the message in the backlog. mayReturn is as for queueItem.
-func (d *delivery) queueMessage(p *page, data any, i pipeline.Item, key uint64, mayReturn bool) bool {
+func (d *delivery) queueMessage(p *page, data any, i sink.Item, key uint64, mayReturn bool) bool {
 	wanted, err := d.spec.ShapeItem(d.feed, &i, data, p.original, p.makeItemEnv(data).WithID(i.ID))
 	isPoll := d.watermark == nil
 	if !isPoll {
@@ -166,7 +167,7 @@ func (d *delivery) queueMessage(p *page, data any, i pipeline.Item, key uint64, 
 
 // dropMessage accounts for a message that an expression has failed on. An item of a poll is evaluated again for as long
 // as it is listed, so it counts only once, and the state says that it is waiting.
-func (d *delivery) dropMessage(i pipeline.Item, key uint64, cause error) {
+func (d *delivery) dropMessage(i sink.Item, key uint64, cause error) {
 	if i.Type == typeItem && d.watermark == nil {
 		d.markPartial(fmt.Errorf("%q was dropped: %w", i.ID, cause))
 		if !d.store.recordFailure(i.ID) {

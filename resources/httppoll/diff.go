@@ -15,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/lazy"
 	"github.com/drm-cluster/drm/resources/internal/paging"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // With emit "diff", a poll compares its list with the entities that the sink has been told of (diff_entities.go).
@@ -60,7 +61,7 @@ type listedEntity struct {
 // stagedChange is a change that waits to be stored, and its message.
 type stagedChange struct {
 	queuedChange
-	message pipeline.Item
+	message sink.Item
 }
 
 // encodeRemoval returns the data of a removal. It says what it is, because the format raw has no type.
@@ -179,7 +180,7 @@ func (d *delivery) compareEntity(p *page, item any, key string, listed listedEnt
 // stageState stages the message with the state of the entity e, which is nil if it is new, and returns the entity. If an
 // expression fails, the entity stays as it was, and the next poll tries again.
 func (d *delivery) stageState(p *page, e *entity, item any, key string, hash uint64) *entity {
-	var message pipeline.Item
+	var message sink.Item
 	wanted, err := d.spec.ShapeItem(d.feed, &message, item, p.original, p.makeItemEnv(item).WithID(key))
 	if err != nil {
 		d.markPartial(fmt.Errorf("%.80q waits for a spec that can deliver it: %w", key, err))
@@ -202,7 +203,7 @@ func (d *delivery) stageState(p *page, e *entity, item any, key string, hash uin
 }
 
 // stageChange adds the unsettled change of e to the next delivery. message has its data.
-func (d *delivery) stageChange(e *entity, message pipeline.Item) {
+func (d *delivery) stageChange(e *entity, message sink.Item) {
 	c := e.Unsettled
 	message.ID, message.Type, message.Subject, c.isQueued = e.Key+"-"+c.ID, c.Type, e.Key, true
 	message.IsChange = true
@@ -259,7 +260,7 @@ func (r *round) removeUnlisted(p *page, isCutShort bool) error {
 		if !e.Unsettled.is(typeRemoved) {
 			d.store.entities.beginChange(e, typeRemoved)
 		}
-		d.stageChange(e, pipeline.Item{Data: encodeRemoval(e.Key)})
+		d.stageChange(e, sink.Item{Data: encodeRemoval(e.Key)})
 		if err := d.flushIfFull(); err != nil {
 			return err
 		}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources/internal/paging"
-	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/polling"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // round is one poll.
@@ -177,6 +177,6 @@ func (r *round) queueBody(p *page, hash, id string) {
 	} else if r.spec.Format == formatXML { // in the charset that its declaration names
 		p.body = bytes.TrimPrefix(p.source.Body, []byte(byteOrderMark))
 	}
-	message := pipeline.Item{ID: cmp.Or(id, r.out.feed.GenerateID()), Type: typeBody, Data: p.body, IsChange: id != ""}
+	message := sink.Item{ID: cmp.Or(id, r.out.feed.GenerateID()), Type: typeBody, Data: p.body, IsChange: id != ""}
 	r.out.queueMessage(p, p.Data, message, hashKey(hash), false)
 }

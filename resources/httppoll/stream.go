@@ -255,7 +255,7 @@ func (c *connection) queueEvent(e stream.Event) error {
 
 // makeItems applies the rules to an event that is not deduplicated. id is the result of identifyEvent.
 func (c *connection) makeItems(p *page, e stream.Event, id string, value any) pipeline.Batch {
-	m, env := pipeline.Item{ID: id, Type: typeBody, Data: e.Data, Since: c.stream.Watermark.FindGapStart()}, p.makeItemEnv(value)
+	m, env := sink.Item{ID: id, Type: typeBody, Data: e.Data, Since: c.stream.Watermark.FindGapStart()}, p.makeItemEnv(value)
 	if c.spec.Emit == emitChanged && !c.spec.Items.Empty() {
 		m.Type = typeItem
 		return c.spec.ApplyToItems(c.out.feed, nil, m, value, env, p.Items)

@@ -65,7 +65,7 @@ type item struct {
 	pattern string
 	id      string    // stream entries only; the same in every attempt and for every holder
 	data    []byte    // nil if it was too long to be read
-	since   time.Time // see pipeline.Item.Since
+	since   time.Time // see sink.Item.Since
 }
 
 // exprEnv holds the variables available to a spec's expressions.
@@ -106,8 +106,8 @@ func (f *feed) queueItem(i item) {
 		endTurn = f.out.AwaitParsing(i.data)
 		env = exprEnv{Channel: i.channel, Pattern: i.pattern, ID: i.id, Time: time.Now(), Data: expr.ParseData(i.data, f.spec.members...)}
 	}
-	var items [1]pipeline.Item // enough for most messages
-	whole := pipeline.Item{ID: i.id, Type: "drm.redis.message", Subject: i.channel, Data: i.data, Since: i.since}
+	var items [1]sink.Item // enough for most messages
+	whole := sink.Item{ID: i.id, Type: "drm.redis.message", Subject: i.channel, Data: i.data, Since: i.since}
 	batch := f.spec.Apply(f.out, items[:0], whole, env.Data, env)
 	endTurn()
 	_, _ = f.out.Queue(&batch)

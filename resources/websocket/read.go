@@ -18,6 +18,7 @@ import (
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // received is one message from the server.
@@ -239,9 +240,9 @@ func (m *received) isLarge() bool { return len(m.data) >= footprint.LargeMessage
 
 // makeItems returns the items of a message for the sink, appended to the empty slice to. Of a greeting, only the data
 // that came with it is delivered.
-func (s *session) makeItems(to []pipeline.Item, m *received) pipeline.Batch {
+func (s *session) makeItems(to []sink.Item, m *received) pipeline.Batch {
 	defer m.endTurn()
-	whole, values := pipeline.Item{Type: "drm.websocket.message", Data: m.data, Since: s.transport.watermark.FindGapStart()}, m.values
+	whole, values := sink.Item{Type: "drm.websocket.message", Data: m.data, Since: s.transport.watermark.FindGapStart()}, m.values
 	if !m.text {
 		whole.ContentType = cloudevent.ContentBytes
 	}

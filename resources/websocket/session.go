@@ -11,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // session is one open connection. The run's goroutine reads messages, replies, and applies control rules. Timers send
@@ -146,7 +147,7 @@ func (s *session) handleFrames(f frames) error {
 // handleMessage queues a message for the sink, captures values from it, replies to it, and applies the control rules.
 // Replies see the values that the message has captured. Control rules see the earlier ones, to compare it with.
 func (s *session) handleMessage(m *received) error {
-	var items [1]pipeline.Item // enough for most messages
+	var items [1]sink.Item // enough for most messages
 	batch := s.makeItems(items[:0], m)
 	captured := s.resume.evaluate(m.values)
 	s.judgeResume(captured, !batch.IsEmpty())

@@ -21,7 +21,7 @@ type Batch struct {
 
 	// items has all items, or after pack only the first. The others differ from it only in what packed has for each: its
 	// id, its data, and the index of its content type.
-	items        []Item
+	items        []sink.Item
 	packed       []byte
 	contentTypes []string
 
@@ -57,11 +57,11 @@ func (b *Batch) pack() {
 		packed = append(binary.AppendUvarint(packed, uint64(len(i.Data))), i.Data...)
 		packed = append(packed, byte(slices.Index(b.contentTypes, i.ContentType)))
 	}
-	b.items, b.packed = []Item{b.items[0]}, bytes.Clone(packed)
+	b.items, b.packed = []sink.Item{b.items[0]}, bytes.Clone(packed)
 }
 
 // takeItem returns the item with the index n. It must be called for each index in order.
-func (b *Batch) takeItem(n int) Item {
+func (b *Batch) takeItem(n int) sink.Item {
 	if n < len(b.items) {
 		return b.items[n]
 	}

@@ -25,7 +25,7 @@ func TestPackedItemsArriveUnchanged(t *testing.T) {
 			r := newRig(t, `{"items": "data.list", "id": "data.id", "transform": "data.v"}`, cluster.Claim{})
 			data := []byte(message + strings.Repeat(" ", padding))
 			value := expr.ParseData(data)
-			b := r.rules.Apply(r.Feed, nil, Item{Type: "t", Subject: "s", Data: data}, value, testEnv{value})
+			b := r.rules.Apply(r.Feed, nil, sink.Item{Type: "t", Subject: "s", Data: data}, value, testEnv{value})
 			if _, err := r.Queue(&b); err != nil || (b.packed != nil) != (padding > 0) {
 				t.Fatalf("with a padding of %d: want only a large message packed, got %v and the error %v", padding, b.packed, err)
 			}
@@ -54,7 +54,7 @@ func TestFeedWithoutBufferQueuesALongListInParts(t *testing.T) {
 		data := []byte("[" + strings.Repeat("1234,", count-1) + "1234]")
 		list := ToItems(expr.ParseData(data))
 		go func() {
-			_, _ = f.Queue(new(new(Rules[testEnv]).ApplyToItems(f, nil, Item{Data: data}, list, testEnv{}, list)))
+			_, _ = f.Queue(new(new(Rules[testEnv]).ApplyToItems(f, nil, sink.Item{Data: data}, list, testEnv{}, list)))
 		}()
 		if synctest.Wait(); f.Position() > FlushCount {
 			t.Errorf("want at most %d items queued for a sink that hangs, got %d", FlushCount, f.Position())
@@ -73,11 +73,11 @@ func TestMessageWithUnqueuedItemsIsNotSettled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := Open(t.Context(), kindenv.New(kindenv.Offline()), cluster.Claim{Held: t.Context(), Report: func(cluster.Condition) {}}, Config{})
 		for range FlushCount - 1 {
-			_ = f.Push(&Item{Data: []byte("1")})
+			_ = f.Push(&sink.Item{Data: []byte("1")})
 		}
 		f.CloseBuffer(nil)
 		list := []any{1, 2}
-		_, err := f.Queue(new(new(Rules[testEnv]).ApplyToItems(f, nil, Item{Data: make([]byte, footprint.LargeMessage)}, nil, testEnv{}, list)))
+		_, err := f.Queue(new(new(Rules[testEnv]).ApplyToItems(f, nil, sink.Item{Data: make([]byte, footprint.LargeMessage)}, nil, testEnv{}, list)))
 		if _ = f.Close(nil); err == nil || f.Settled() != FlushCount-1 || f.IsSettled(f.Position()) {
 			t.Errorf("want an error and a position beyond %d, got %v and %d, with %d settled", FlushCount-1, err, f.Position(), f.Settled())
 		}
@@ -96,7 +96,7 @@ func TestItemsAreLimitedTogether(t *testing.T) {
 			r.expectError("items, transform and id make more than 16 MiB of a message of 2401 bytes")
 			data := []byte(list(400) + strings.Repeat(" ", 300<<10))
 			value := expr.ParseData(data)
-			if b := r.rules.Apply(r.Feed, nil, Item{Data: data}, value, testEnv{value}); b.Len != 400 {
+			if b := r.rules.Apply(r.Feed, nil, sink.Item{Data: data}, value, testEnv{value}); b.Len != 400 {
 				t.Errorf("%s makes 20 MB of a large message: got %d items; want 400", field, b.Len)
 			}
 			if _, err := r.rules.IdentifyItems(r.Feed, testEnv{}, ToItems(value), 2401); (err != nil) != (field == "id") {

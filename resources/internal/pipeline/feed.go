@@ -53,19 +53,6 @@ type Config struct {
 	FindPlace func(position uint64) any
 }
 
-// Item is a message on its way to the sink.
-type Item struct {
-	ID          string // empty: <epoch>-<position>
-	Type        string
-	Subject     string
-	Data        []byte
-	ContentType string // detected from Data if empty
-	IsChange    bool   // see sink.Message
-	// Since is a time before which the source has provably not sent the message, or zero. If the message is lost, its
-	// gap begins then. See Watermark.
-	Since time.Time
-}
-
 // Feed delivers the messages of one run to its sink, and reports the run's condition. Messages and gaps are numbered
 // in the order in which they are queued, and a position is such a number. The methods that queue must not be called
 // concurrently if positions are used. All others are safe for concurrent use.
@@ -79,7 +66,7 @@ type Feed struct {
 	key    cluster.Key
 	epoch  int64
 	node   unique.Handle[string]
-	buffer sink.Buffer[Item]
+	buffer sink.Buffer[sink.Item]
 	status status
 	pacer  limit.Pacer
 
@@ -188,7 +175,7 @@ func (f *Feed) formatID(position uint64) string { return fmt.Sprintf("%d-%d", f.
 
 // Push queues an item. It may block, as buffer.on_full says. It returns sink.ErrFull if the item was dropped, which has
 // been accounted for, and another error if the run has ended.
-func (f *Feed) Push(i *Item) error {
+func (f *Feed) Push(i *sink.Item) error {
 	if f.env.Sample != nil {
 		f.env.Sample.AddItem(i.ID, i.Data)
 	}
@@ -201,7 +188,7 @@ func (f *Feed) Push(i *Item) error {
 }
 
 // Drop accounts for a message that drm has decided not to deliver. reason is one of metrics.DropReasons, cause names
-// the remedy, and since is as in Item.
+// the remedy, and since is as in sink.Item.
 func (f *Feed) Drop(reason string, cause error, since time.Time) {
 	f.holdPosition(reason)
 	f.CountLoss(reason, 1, cause)

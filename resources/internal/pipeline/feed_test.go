@@ -82,7 +82,7 @@ func (r *rig) receive(_ context.Context, m sink.Message) error {
 func (r *rig) send(messages ...string) string {
 	for _, text := range messages {
 		value := expr.ParseData([]byte(text))
-		if _, err := r.Queue(new(r.rules.Apply(r.Feed, nil, Item{Type: "t", Data: []byte(text)}, value, testEnv{value}))); err != nil {
+		if _, err := r.Queue(new(r.rules.Apply(r.Feed, nil, sink.Item{Type: "t", Data: []byte(text)}, value, testEnv{value}))); err != nil {
 			r.t.Fatal(err)
 		}
 		synctest.Wait()
@@ -170,7 +170,7 @@ func TestDefaultBufferHoldsABurst(t *testing.T) {
 		r := newRig(t, `{}`, cluster.Claim{})
 		r.mu.Lock()
 		for range 50_000 {
-			_ = r.Push(&Item{Data: make([]byte, 200)})
+			_ = r.Push(&sink.Item{Data: make([]byte, 200)})
 		}
 		r.mu.Unlock()
 		if synctest.Wait(); len(r.received) != 50_000 {

@@ -126,7 +126,7 @@ func (f *movingFeed) respond(ctx context.Context, n int) error {
 func (f *movingFeed) startReading(n int, pause time.Duration) {
 	f.reader.Go(func() {
 		for i := 0; i < n && f.ctx.Err() == nil; i++ {
-			_ = f.Push(&Item{Type: "t", Data: strconv.AppendInt(nil, f.read.Add(1), 10)}) // it may block or drop
+			_ = f.Push(&sink.Item{Type: "t", Data: strconv.AppendInt(nil, f.read.Add(1), 10)}) // it may block or drop
 			if f.config.Buffer == nil {
 				_ = f.Flush() // it fails when the run has ended
 			}

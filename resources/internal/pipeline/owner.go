@@ -24,7 +24,7 @@ var (
 )
 
 // Size implements sink.Owner.
-func (o *owner) Size(i *Item) int { return len(i.Data) }
+func (o *owner) Size(i *sink.Item) int { return len(i.Data) }
 
 // The memory that a message keeps alive until it is settled: a checkpoint with a map of captured values, and an
 // acknowledgement with a short text.
@@ -32,7 +32,7 @@ const checkpointBytes, ackBytes = 512, 128
 
 // MeasureMemory returns the bytes on the heap that a queued item keeps alive. An eighth is added to its own, because the
 // allocator rounds sizes up.
-func (o *owner) MeasureMemory(i *Item) int {
+func (o *owner) MeasureMemory(i *sink.Item) int {
 	n := cap(i.Data) + len(i.ID) + len(i.Subject)
 	if n += n / 8; o.config.OnSettled != nil {
 		n += checkpointBytes
@@ -59,7 +59,7 @@ func (o *owner) recordOverflow(n int, cause error) {
 }
 
 // Since returns the start of the gap for an item that is lost.
-func (o *owner) Since(i *Item, _ time.Time) time.Time { return i.Since }
+func (o *owner) Since(i *sink.Item, _ time.Time) time.Time { return i.Since }
 
 // Origin implements sink.Owner.
 func (o *owner) Origin() sink.Message {
@@ -67,7 +67,7 @@ func (o *owner) Origin() sink.Message {
 }
 
 // Fill implements sink.Owner. It skips no item, so the buffer's sequence numbers are the Feed's positions.
-func (o *owner) Fill(m *sink.Message, i *Item) bool {
+func (o *owner) Fill(m *sink.Message, i *sink.Item) bool {
 	m.ID, m.Type, m.Subject, m.Data, m.ContentType, m.IsChange = i.ID, i.Type, i.Subject, i.Data, i.ContentType, i.IsChange
 	return true
 }

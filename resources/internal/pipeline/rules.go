@@ -9,6 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/resources/internal/expr"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // Env is the environment of a kind's expressions about a message.
@@ -48,7 +49,7 @@ func (r *Rules[E]) ListMembers(others ...string) []string {
 
 // Apply returns the items of the message m, appended to the empty slice to. value is the parsed data of m, and env the
 // environment with that data. Neither is needed unless NeedsData is true.
-func (r *Rules[E]) Apply(f *Feed, to []Item, m Item, value any, env E) Batch {
+func (r *Rules[E]) Apply(f *Feed, to []sink.Item, m sink.Item, value any, env E) Batch {
 	if r.Items.Empty() {
 		return r.ApplyToWhole(f, to, m, value, env)
 	}
@@ -61,7 +62,7 @@ func (r *Rules[E]) Apply(f *Feed, to []Item, m Item, value any, env E) Batch {
 }
 
 // ApplyToWhole is Rules.Apply for a message that is not split.
-func (r *ItemRules[E]) ApplyToWhole(f *Feed, to []Item, m Item, value any, env E) Batch {
+func (r *ItemRules[E]) ApplyToWhole(f *Feed, to []sink.Item, m sink.Item, value any, env E) Batch {
 	b := Batch{items: to, since: m.Since}
 	if r.appendItem(f, &b, m, value, &expr.Original{Raw: m.Data, Value: value}, env) {
 		r.checkIDsFound(f)
@@ -71,13 +72,13 @@ func (r *ItemRules[E]) ApplyToWhole(f *Feed, to []Item, m Item, value any, env E
 
 // ApplyToItems is Rules.Apply for a message whose items the caller has listed. If m has an ID, the ID of an item
 // defaults to that and its index. If the items are too large together, m fails as a whole.
-func (r *ItemRules[E]) ApplyToItems(f *Feed, to []Item, m Item, value any, env E, list []any) Batch {
+func (r *ItemRules[E]) ApplyToItems(f *Feed, to []sink.Item, m sink.Item, value any, env E, list []any) Batch {
 	b, original := Batch{items: to, since: m.Since}, &expr.Original{Raw: m.Data, Value: value}
 	var kept []any // the values of b.items
 	size := 0      // of their data and ids
 	for n, value := range list {
 		f.Pace()
-		i := Item{Type: m.Type, Subject: m.Subject, Since: m.Since}
+		i := sink.Item{Type: m.Type, Subject: m.Subject, Since: m.Since}
 		if m.ID != "" {
 			i.ID = m.ID + "-" + strconv.Itoa(n)
 		}
@@ -120,7 +121,7 @@ func checkItemsSize(size, messageSize int) error {
 
 // appendItem applies filter, transform and id to i, and reports whether it has appended the result to b.items. id comes
 // last if it can, because it may fail on the messages that filter excludes.
-func (r *ItemRules[E]) appendItem(f *Feed, b *Batch, i Item, value any, original *expr.Original, env E) bool {
+func (r *ItemRules[E]) appendItem(f *Feed, b *Batch, i sink.Item, value any, original *expr.Original, env E) bool {
 	_, early := any((*E)(nil)).(identifiedEnv[E]) // a value would be copied to the heap
 	if early = early && (r.Filter.Uses("id") || r.Transform.Uses("id")); early {
 		i.ID = cmp.Or(r.identifyItem(f, env), i.ID, f.formatID(f.Position()+uint64(b.Len+len(b.failed)+1)))
@@ -142,7 +143,7 @@ func (r *ItemRules[E]) appendItem(f *Feed, b *Batch, i Item, value any, original
 
 // ShapeItem applies filter and transform to i, and reports whether i is to be delivered. If i has no data then, it gets
 // value, which is a part of original. original may be nil. The error names the remedy.
-func (r *ItemRules[E]) ShapeItem(f *Feed, i *Item, value any, original *expr.Original, env E) (wanted bool, err error) {
+func (r *ItemRules[E]) ShapeItem(f *Feed, i *sink.Item, value any, original *expr.Original, env E) (wanted bool, err error) {
 	if wanted, err = r.Wants(env); wanted {
 		err = r.Make(original, env, &i.Data, &i.ContentType)
 	}

@@ -62,7 +62,7 @@ func TestAPlannedStopOutlastsAShortFailure(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := openMovingFeed(t, config, oneByOne, healthySink)
 			for range 100 {
-				_ = f.Push(&Item{Type: "t"}) // it has room
+				_ = f.Push(&sink.Item{Type: "t"}) // it has room
 			}
 			f.reader.Go(func() { _ = f.Flush() }) // the count shows its result
 			time.AfterFunc(time.Second, func() { f.sink.Store(&busySink) })
@@ -168,7 +168,7 @@ func TestEachBufferedMessageKeepsItsAcknowledgement(t *testing.T) {
 		acks := &Acks{MaxCount: 5, MaxBytes: 5, NextDelay: func() time.Duration { return 0 }}
 		f := openMovingFeed(t, Config{Buffer: plainSocket.Buffer, Acks: acks}, inBatches, slowSink)
 		for range 50 {
-			_ = f.Push(&Item{Type: "t"}) // it has room
+			_ = f.Push(&sink.Item{Type: "t"}) // it has room
 			acks.Add(Ack{To: &written, Text: "ok", First: f.Position(), Last: f.Position()})
 		}
 		if synctest.Sleep(time.Minute); written != 50 {

@@ -48,7 +48,7 @@ func TestFileIsSyncedBeforeAPositionPasses(t *testing.T) {
 	dir := t.TempDir()
 	env := newEnv(metrics.Meter{}, sink.Output{Dir: dir})
 	deliver := func(f *Feed) (unsynced uint64) {
-		if err := f.Push(&Item{Data: []byte("1")}); err != nil || f.Flush() != nil || !f.IsSettled(f.Position()) {
+		if err := f.Push(&sink.Item{Data: []byte("1")}); err != nil || f.Flush() != nil || !f.IsSettled(f.Position()) {
 			t.Fatalf("the message was not delivered (%v)", err)
 		}
 		return countUnsynced(t, filepath.Join(dir, "sub", "a"))

@@ -112,6 +112,19 @@ type Buffer[T any] struct {
 	deliveryWG    sync.WaitGroup
 }
 
+// Item is a message on its way to the sink.
+type Item struct {
+	ID          string // empty: <epoch>-<position>
+	Type        string
+	Subject     string
+	Data        []byte
+	ContentType string // detected from Data if empty
+	IsChange    bool   // see Message
+	// Since is a time before which the source has provably not sent the message, or zero. If the message is lost, its
+	// gap begins then. See pipeline.Watermark.
+	Since time.Time
+}
+
 // element is an entry of the queue: an item, or a gap that stands for missing items.
 type element[T any] struct {
 	item T
