@@ -99,7 +99,7 @@ func (f *Feed) Queue(b *Batch) (complete bool, err error) {
 		switch err := f.Push(&i); {
 		case err == nil:
 		case !errors.Is(err, sink.ErrFull):
-			(*owner)(f).Dropped(metrics.DropStopped, b.Len-n-1)
+			(*owner)(f).Discarded(b.Len - n - 1)
 			return false, err
 		case f.config.Buffer.OnFull == sink.FullDisconnect:
 			return false, err

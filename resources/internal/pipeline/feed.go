@@ -66,7 +66,7 @@ type Feed struct {
 	key    cluster.Key
 	epoch  int64
 	node   unique.Handle[string]
-	buffer sink.Buffer[sink.Item]
+	buffer sink.Buffer
 	status status
 	pacer  limit.Pacer
 

@@ -18,23 +18,17 @@ import (
 type owner Feed
 
 var (
-	errBufferFull     = errors.New("the sink is too slow, and the buffer is full; repair the sink, or remove buffer.max_bytes and buffer.max_messages")
 	errFullWithoutCPU = errors.New("the buffer is full, and the node lacks CPU time; give it more CPU or add nodes, and check the sink")
 	errStopped        = errors.New("the resource had to stop before the sink accepted them; repair a failing sink before you stop its feed, and raise --drain-timeout for a slow one")
 )
-
-// Size implements sink.Owner.
-func (o *owner) Size(i *sink.Item) int { return len(i.Data) }
 
 // The memory that a message keeps alive until it is settled: a checkpoint with a map of captured values, and an
 // acknowledgement with a short text.
 const checkpointBytes, ackBytes = 512, 128
 
-// MeasureMemory returns the bytes on the heap that a queued item keeps alive. An eighth is added to its own, because the
-// allocator rounds sizes up.
-func (o *owner) MeasureMemory(i *sink.Item) int {
-	n := cap(i.Data) + len(i.ID) + len(i.Subject)
-	if n += n / 8; o.config.OnSettled != nil {
+// Overhead implements sink.Owner.
+func (o *owner) Overhead() (n int) {
+	if o.config.OnSettled != nil {
 		n += checkpointBytes
 	}
 	if o.config.Acks != nil {
@@ -43,33 +37,18 @@ func (o *owner) MeasureMemory(i *sink.Item) int {
 	return n
 }
 
-// DroppedOverBudget accounts for a message for which the node had no memory.
-func (o *owner) DroppedOverBudget(cause error) {
-	o.env.Meter.Drop(o.key.Kind, metrics.DropBufferFull, 1)
-	o.recordOverflow(1, cause)
-}
-
-// recordOverflow shows that the full buffer has dropped n messages.
-func (o *owner) recordOverflow(n int, cause error) {
+// Overflowed accounts for a message that the full buffer has dropped.
+func (o *owner) Overflowed(cause error) {
 	o.overflowedAt.Store(o.settled.Load() + 1)
 	if !o.sinkFails.Load() && limit.FindCPU(o.ctx).IsShort() {
 		cause = errFullWithoutCPU
 	}
-	(*Feed)(o).recordLoss(n, cause)
+	(*Feed)(o).CountLoss(metrics.DropBufferFull, 1, cause)
 }
-
-// Since returns the start of the gap for an item that is lost.
-func (o *owner) Since(i *sink.Item, _ time.Time) time.Time { return i.Since }
 
 // Origin implements sink.Owner.
 func (o *owner) Origin() sink.Message {
 	return sink.Message{Source: "drm/" + o.key.String(), Epoch: o.epoch, Node: o.node.Value()}
-}
-
-// Fill implements sink.Owner. It skips no item, so the buffer's sequence numbers are the Feed's positions.
-func (o *owner) Fill(m *sink.Message, i *sink.Item) bool {
-	m.ID, m.Type, m.Subject, m.Data, m.ContentType, m.IsChange = i.ID, i.Type, i.Subject, i.Data, i.ContentType, i.IsChange
-	return true
 }
 
 // Missed implements sink.Owner.
@@ -78,29 +57,24 @@ func (o *owner) Missed(g sink.Gap) bool {
 	return o.config.EmitGaps
 }
 
-// Dropped implements sink.Owner.
-func (o *owner) Dropped(reason string, n int) {
-	stopped := reason == metrics.DropStopped
-	if n == 0 || stopped && o.config.Buffer == nil && o.replays.Load() {
+// Discarded accounts for messages that the end of the run has left undelivered.
+func (o *owner) Discarded(n int) {
+	if n == 0 || o.config.Buffer == nil && o.replays.Load() {
 		return
 	}
-	o.env.Meter.Drop(o.key.Kind, reason, n)
-	switch {
-	case !stopped:
-		o.recordOverflow(n, errBufferFull)
-	case o.replays.Load():
+	o.env.Meter.Drop(o.key.Kind, metrics.DropStopped, n)
+	if o.replays.Load() {
 		o.discarded.Add(int32(n))
-	default:
+	} else {
 		(*Feed)(o).ShowDiscardedAsLost(n)
 		stall.FindGuard(o.ctx).AddLost(n)
 	}
 }
 
 // Abandoned accounts for messages that the sink has rejected or not accepted in time. The sink has counted them.
-func (o *owner) Abandoned(refused *sink.RefusedError) {
+func (o *owner) Abandoned(n int, reason error) {
 	o.abandoned.Store(o.lastLost)
-	(*Feed)(o).recordLoss(refused.Messages,
-		fmt.Errorf("%w; correct the receiver or transform, or keep such messages with sink.on_error dead_letter", refused.Err))
+	(*Feed)(o).recordLoss(n, fmt.Errorf("%w; correct the receiver or transform, or keep such messages with sink.on_error dead_letter", reason))
 }
 
 // DeadLettered shows that messages have gone to the dead-letter topic.

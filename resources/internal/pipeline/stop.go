@@ -48,9 +48,7 @@ func (f *Feed) restoreLeftover() {
 	}
 	kept := left.Messages.(*keptBuffer)
 	f.queued.Add(uint64(len(kept.Messages)))
-	f.buffer.Restore(&kept.Leftover, func(m sink.Message) sink.Item {
-		return sink.Item{ID: m.ID, Type: m.Type, Subject: m.Subject, Data: m.Data, ContentType: m.ContentType, IsChange: m.IsChange, Since: kept.Since}
-	})
+	f.buffer.Restore(&kept.Leftover)
 	f.inherited, kept.Messages = kept, nil // the queue frees each message as it is delivered
 }
 

@@ -47,11 +47,11 @@ func openWithBudget(t *testing.T, budget *footprint.Budget, onFull string, to fu
 	return v
 }
 
-// pushMessages pushes n messages of about a kilobyte, and returns how many the buffer has dropped meanwhile.
+// pushMessages pushes n messages that cost about a kilobyte each, and returns how many the buffer has dropped meanwhile.
 func (v *gatedStdout) pushMessages(ctx context.Context, n int) (dropped int) {
 	before := v.dropped[metrics.DropBufferFull]
 	for range n {
-		_ = v.buffer.Push(ctx, strings.Repeat("x", 900))
+		_ = v.buffer.Push(ctx, textItem(strings.Repeat("x", 616)))
 	}
 	return v.dropped[metrics.DropBufferFull] - before
 }

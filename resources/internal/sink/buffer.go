@@ -36,34 +36,31 @@ const (
 
 // Owner is the resource of a Buffer, which accounts for every message. Package pipeline implements it. No method may
 // call Push, and a method that is called with the Buffer locked must not block.
-type Owner[T any] interface {
-	Size(*T) int                       // returns the bytes that a queued item occupies
-	Origin() Message                   // returns the Source, Epoch and Node common to all messages
-	Fill(*Message, *T) bool            // completes the message from the item; false skips the item
-	Missed(Gap) bool                   // is notified of a gap; false hides the gap from the sink
-	Dropped(reason string, number int) // must not block: the Buffer may be locked
-	Report(cluster.Condition)          // must only publish the resource's condition: the Buffer is locked
-	Sent(seq uint64)                   // is notified that all messages up to seq are delivered or abandoned
+type Owner interface {
+	Origin() Message // returns the Source, Epoch and Node common to all messages
+	Missed(Gap) bool // is notified of a gap; false hides the gap from the sink
+	Sent(seq uint64) // is notified that all messages up to seq are delivered or abandoned
 
-	// Since returns the earliest time at which the source may have sent an item, or the zero time if that is unknown.
-	Since(item *T, arrivedAt time.Time) time.Time
 	// Lost receives the sequence numbers of messages that the buffer dropped or the sink abandoned. It is called before
 	// Sent covers those numbers.
 	Lost(first, last uint64)
-	// Abandoned is called for the messages that the sink abandons.
-	Abandoned(*RefusedError)
+	// Abandoned is called for n messages that the sink has given up on, with the reason for the last.
+	Abandoned(n int, reason error)
 	// DeadLettered is called with the reason when messages have become dead letters.
 	DeadLettered(error)
 	// Overtaken is called when the sink has accepted a message that it had rejected, after a later one.
 	Overtaken()
-	// MayBlock reports whether Sent may block. If not, Origin, Fill and Sent may be called with the Buffer locked, and
-	// Fill more than once for an item, which it must not skip.
+	// MayBlock reports whether Sent may block. If not, Sent may be called with the Buffer locked. Origin and the
+	// following methods may always be.
 	MayBlock() bool
-	// MeasureMemory returns the bytes on the heap that a queued item keeps alive, which may be many times its Size.
-	// Like the following methods, it is called with the Buffer locked.
-	MeasureMemory(*T) int
-	// DroppedOverBudget takes the place of Dropped for a message that the spec's limits would have admitted.
-	DroppedOverBudget(cause error)
+	// Overhead returns the bytes on the heap that the owner keeps for each item until it is settled.
+	Overhead() int
+	// Overflowed is called for each message that the full buffer drops. cause names the remedy.
+	Overflowed(cause error)
+	// Discarded is called for n messages that the end of the run has left undelivered. n may be 0.
+	Discarded(n int)
+	// Report publishes the resource's condition.
+	Report(cluster.Condition)
 	// DescribeBacklog returns the facts by which an optional move is judged.
 	DescribeBacklog() stall.Backlog
 }
@@ -81,16 +78,16 @@ type Owner[T any] interface {
 //
 // Messages get their sequence numbers on delivery. Dropped messages and gaps consume numbers too, so a receiver can
 // detect a loss. A gap has the last of the numbers that it stands for.
-type Buffer[T any] struct {
+type Buffer struct {
 	Sink  Sink        // the destination; valid until Close
 	spec  *BufferSpec // nil: there is no limit, and only Flush starts a delivery
-	owner Owner[T]
+	owner Owner
 	held  context.Context // ends with the claim; nothing may be sent afterwards
 
 	seq uint64 // the last sequence number; used only by the delivery goroutine or, for a lone message, under mu
 
 	mu            sync.Mutex
-	queue         []element[T]
+	queue         []element
 	usage         // see room.go
 	closed        bool
 	delivering    bool              // the delivery goroutine is running
@@ -99,7 +96,7 @@ type Buffer[T any] struct {
 	batchReady    chan struct{}     // closed to end the linger; nil if delivery is not lingering
 	arrived       chan struct{}     // closed to end the delay after a rejection; nil outside that delay
 	flushed       chan struct{}     // closed when Flush can return; nil if none is waiting
-	lone          *loneMessage[T]   // precedes the queue; nil if there is none
+	lone          *loneMessage      // precedes the queue; nil if there is none
 	sendCtx       context.Context   // ends with held, or when Close gives up; nil until the first message
 	cancelSends   func()            // ends sendCtx
 	undelivered   *Leftover         // what the end of the run has cut off, or nil
@@ -126,11 +123,11 @@ type Item struct {
 }
 
 // element is an entry of the queue: an item, or a gap that stands for missing items.
-type element[T any] struct {
-	item T
+type element struct {
+	item Item
 	at   time.Time // when the item arrived
 	gap  *gap
-	seq  uint64 // set on delivery; 0 for an item that the owner has skipped
+	seq  uint64 // set on delivery
 }
 
 // ErrFull is returned by Push when it drops the new message because the buffer is full.
@@ -142,7 +139,7 @@ var errClosed = errors.New("the run has ended")
 // optional moves (move.go).
 //
 // spec is nil for a resource whose source can wait. Its Push never blocks, and it calls Flush after each batch.
-func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, cache *tokens.Cache, owner Owner[T]) {
+func (b *Buffer) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, cache *tokens.Cache, owner Owner) {
 	b.spec, b.owner, b.held = spec, owner, c.Held
 	b.inheritError(c.Past)
 	b.Sink = set.Open(to, cache, b.recordAttempt)
@@ -152,7 +149,7 @@ func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, c
 }
 
 // Note queues a gap. A gap always fits, because adjacent gaps are merged.
-func (b *Buffer[T]) Note(g Gap) {
+func (b *Buffer) Note(g Gap) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.closed {
@@ -167,7 +164,7 @@ func (b *Buffer[T]) Note(g Gap) {
 // Flush delivers the queue. It returns when all messages are delivered or abandoned, or when the sink has rejected the
 // last ones and a later message is needed to judge them. Owner.Sent shows which it is. Flush returns an error if the
 // claim ends first. It must not be called concurrently.
-func (b *Buffer[T]) Flush() error {
+func (b *Buffer) Flush() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.lone != nil && len(b.queue) == 0 && !b.delivering { // it usually needs no delivery
@@ -187,7 +184,7 @@ func (b *Buffer[T]) Flush() error {
 }
 
 // awaitFlushed waits until b.flushed or ended is closed. The caller holds b.mu, which is released meanwhile.
-func (b *Buffer[T]) awaitFlushed(ended <-chan struct{}) {
+func (b *Buffer) awaitFlushed(ended <-chan struct{}) {
 	flushed := make(chan struct{})
 	b.flushed = flushed
 	if b.findSinkError() != nil {
@@ -202,7 +199,7 @@ func (b *Buffer[T]) awaitFlushed(ended <-chan struct{}) {
 }
 
 // enqueue appends e to the queue, and ends the linger if a batch is complete or the buffer is over half full.
-func (b *Buffer[T]) enqueue(e *element[T]) {
+func (b *Buffer) enqueue(e *element) {
 	b.queue = append(b.queue, *e)
 	if len(b.queue) >= b.Sink.spec.Batch.Max || b.isOverHalfFull() {
 		wakeWaiters(&b.batchReady)
@@ -211,7 +208,7 @@ func (b *Buffer[T]) enqueue(e *element[T]) {
 
 // startDelivery starts the delivery goroutine if a message is undelivered, or wakes one that waits for a message. The
 // caller holds b.mu.
-func (b *Buffer[T]) startDelivery() {
+func (b *Buffer) startDelivery() {
 	switch {
 	case len(b.queue) == 0 && b.lone == nil || b.closed:
 	case b.wantsMore:
@@ -221,7 +218,7 @@ func (b *Buffer[T]) startDelivery() {
 		ctx := b.openSendContext()
 		b.deliveryWG.Go(func() {
 			footprint.GrowStack()
-			d := delivery[T]{Buffer: b}
+			d := delivery{Buffer: b}
 			d.run(ctx)
 		})
 	}
@@ -229,7 +226,7 @@ func (b *Buffer[T]) startDelivery() {
 
 // openSendContext returns b.sendCtx. It is created on first use, because many resources never have a message. The
 // caller holds b.mu.
-func (b *Buffer[T]) openSendContext() context.Context {
+func (b *Buffer) openSendContext() context.Context {
 	if b.sendCtx == nil {
 		b.sendCtx, b.cancelSends = fence.WithCancel(b.held)
 	}
@@ -237,26 +234,26 @@ func (b *Buffer[T]) openSendContext() context.Context {
 }
 
 // enqueueGap queues g, or merges it into the last element if that is a gap.
-func (b *Buffer[T]) enqueueGap(g *gap) {
+func (b *Buffer) enqueueGap(g *gap) {
 	if last := len(b.queue) - 1; last >= 0 && b.queue[last].gap != nil {
 		b.queue[last].gap.merge(g)
 		return
 	}
-	b.enqueue(&element[T]{gap: g})
+	b.enqueue(&element{gap: g})
 }
 
 // findStart returns when the source may have sent the item of e or, for a gap, the first missing message. It returns
 // the zero time if that is unknown.
-func (b *Buffer[T]) findStart(e *element[T]) time.Time {
+func (e *element) findStart() time.Time {
 	if e.gap != nil {
 		return e.gap.From
 	}
-	return b.owner.Since(&e.item, e.at)
+	return e.item.Since
 }
 
 // takeBatch waits up to batch.linger for more messages, and dequeues the next batch. An empty result means that the
 // queue is empty and the delivery goroutine must exit.
-func (b *Buffer[T]) takeBatch(ctx context.Context) []element[T] {
+func (b *Buffer) takeBatch(ctx context.Context) []element {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.spec != nil && b.Sink.spec.Batch.Linger > 0 && !b.isOverHalfFull() && !b.closed {
@@ -280,7 +277,7 @@ func (b *Buffer[T]) takeBatch(ctx context.Context) []element[T] {
 }
 
 // endDelivery records that the delivery goroutine exits. The caller holds b.mu.
-func (b *Buffer[T]) endDelivery() {
+func (b *Buffer) endDelivery() {
 	b.queue, b.delivering = nil, false
 	b.setFlag(&b.lagging, false)
 	wakeWaiters(&b.flushed)

@@ -26,7 +26,7 @@ import (
 
 // gatedStdout is a standard output that blocks until it is opened. It is also the Owner of the Buffer that feeds it.
 type gatedStdout struct {
-	idleOwner[string]
+	idleOwner
 	begun, open chan struct{}
 	first       sync.Once
 
@@ -36,7 +36,7 @@ type gatedStdout struct {
 	trouble []error
 	sent    atomic.Uint64
 	last    cluster.Condition
-	buffer  Buffer[string]
+	buffer  Buffer
 }
 
 func newGatedStdout(t *testing.T, to string, spec BufferSpec) *gatedStdout {
@@ -68,18 +68,12 @@ func (v *gatedStdout) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (v *gatedStdout) Size(s *string) int           { return len(*s) }
 func (v *gatedStdout) Origin() Message              { return Message{Source: "drm/test/x", Epoch: 7, Node: "n1"} }
 func (v *gatedStdout) Missed(Gap) bool              { return true }
 func (v *gatedStdout) Dropped(reason string, n int) { v.dropped[reason] += n }
 func (v *gatedStdout) Sent(seq uint64)              { v.sent.Store(seq) }
-func (v *gatedStdout) MeasureMemory(s *string) int  { return len(*s) }
-func (v *gatedStdout) DroppedOverBudget(error)      { v.Dropped(metrics.DropBufferFull, 1) }
-
-func (v *gatedStdout) Fill(m *Message, s *string) bool {
-	m.Type, m.Data = "drm.test.message", []byte(*s)
-	return *s != "unwanted"
-}
+func (v *gatedStdout) Overflowed(error)             { v.Dropped(metrics.DropBufferFull, 1) }
+func (v *gatedStdout) Discarded(n int)              { v.Dropped(metrics.DropStopped, n) }
 
 func (v *gatedStdout) Report(c cluster.Condition) {
 	v.mu.Lock()
@@ -97,7 +91,7 @@ func TestFullBufferReportsAGap(t *testing.T) {
 		v := newGatedStdout(t, `{"type": "stdout"}`, BufferSpec{MaxMessages: 3, MaxBytes: 100, OnFull: policy})
 		full := 0
 		push := func(s string) {
-			if err := v.buffer.Push(t.Context(), s); errors.Is(err, ErrFull) {
+			if err := v.buffer.Push(t.Context(), textItem(s)); errors.Is(err, ErrFull) {
 				full++
 			} else if err != nil {
 				t.Error(err)
@@ -116,7 +110,6 @@ func TestFullBufferReportsAGap(t *testing.T) {
 		}
 		close(v.open)
 		v.buffer.deliveryWG.Wait()
-		push("unwanted")
 		push("end")
 		v.buffer.Close(nil)
 		if !slices.Equal(v.lines, want) {
@@ -136,12 +129,12 @@ func TestEmptyBufferAcceptsAnOversizedMessage(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	for range 3 {
-		if err := v.buffer.Push(ctx, strings.Repeat("x", 11)); err != nil {
+		if err := v.buffer.Push(ctx, textItem(strings.Repeat("x", 11))); err != nil {
 			t.Fatal(err)
 		}
 	}
 	v.buffer.Close(nil)
-	if err := v.buffer.Push(ctx, "late"); err == nil || v.dropped[metrics.DropStopped] != 1 || len(v.lines) != 3 {
+	if err := v.buffer.Push(ctx, textItem("late")); err == nil || v.dropped[metrics.DropStopped] != 1 || len(v.lines) != 3 {
 		t.Errorf("after the end: error %v, %v dropped; before it %d lines", err, v.dropped, len(v.lines))
 	}
 }
@@ -159,7 +152,7 @@ func TestLingerEndsWithAFullBatch(t *testing.T) {
 		v := newGatedStdout(t, fmt.Sprintf(`{"type": "stdout", "batch": {"max": %d, "linger": "1m"}}`, batch), BufferSpec{MaxMessages: room, MaxBytes: 100})
 		close(v.open)
 		for i := range 5 {
-			if err := v.buffer.Push(t.Context(), "x"); err != nil {
+			if err := v.buffer.Push(t.Context(), textItem("x")); err != nil {
 				t.Fatal(err)
 			}
 			for i == 0 && !v.isLingering() { // wait until the linger has started
@@ -180,7 +173,7 @@ func TestLargeBatchesStayWhole(t *testing.T) {
 	v := newGatedStdout(t, `{"type": "stdout", "batch": {"max": 500, "linger": "1m"}}`, BufferSpec{MaxMessages: 2000, MaxBytes: 2000})
 	close(v.open)
 	for range 500 {
-		if err := v.buffer.Push(t.Context(), "x"); err != nil {
+		if err := v.buffer.Push(t.Context(), textItem("x")); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -204,7 +197,7 @@ func TestOwnerIsNotifiedOfEachBatch(t *testing.T) {
 	t.Cleanup(timeouts.Unstretch(timeouts.SinkFlush))
 	v := newGatedStdout(t, `{"type": "stdout", "batch": {"max": 1}}`, BufferSpec{MaxMessages: 10, MaxBytes: 100})
 	for i := range 4 {
-		if err := v.buffer.Push(t.Context(), "x"); err != nil {
+		if err := v.buffer.Push(t.Context(), textItem("x")); err != nil {
 			t.Fatal(err)
 		}
 		if i == 0 {
@@ -244,7 +237,7 @@ func TestStopWaitsForTheTurnOfItsDelivery(t *testing.T) {
 	v := &gatedStdout{dropped: map[string]int{}}
 	set := NewSet(Options{Stdout: io.Discard})
 	v.buffer.Open(set, readSpec(t, `{"type": "stdout"}`), &BufferSpec{MaxMessages: 10, MaxBytes: 100}, cluster.Claim{Held: node}, newIdleCache(), v)
-	if err := v.buffer.Push(t.Context(), "x"); err != nil {
+	if err := v.buffer.Push(t.Context(), textItem("x")); err != nil {
 		t.Error(err)
 	}
 	v.buffer.Close(nil)
@@ -274,7 +267,7 @@ func TestQueueIsFlushedAtTheEnd(t *testing.T) {
 			run, end := context.WithTimeout(t.Context(), time.Second)
 			defer end()
 			for range 3 {
-				if err := v.buffer.Push(run, "x"); err != nil {
+				if err := v.buffer.Push(run, textItem("x")); err != nil {
 					t.Error(err)
 				}
 			}
@@ -301,7 +294,7 @@ func TestUnflushedMessagesAreReportedAsAGap(t *testing.T) {
 			defer close(v.open)
 			oldest := time.Now()
 			for range 3 {
-				if err := v.buffer.Push(t.Context(), "x"); err != nil {
+				if err := v.buffer.Push(t.Context(), textItem("x")); err != nil {
 					t.Error(err)
 				}
 				time.Sleep(time.Second)
@@ -320,7 +313,7 @@ func TestNothingIsSentOnceTheClaimIsLost(t *testing.T) {
 	v := &gatedStdout{begun: make(chan struct{}), open: make(chan struct{}), dropped: map[string]int{}}
 	close(v.open)
 	v.buffer.Open(NewSet(Options{Stdout: v}), readSpec(t, `{"type": "stdout"}`), &BufferSpec{MaxMessages: 9}, cluster.Claim{Held: expiredContext{t.Context()}}, newIdleCache(), v)
-	if err := v.buffer.Push(t.Context(), ""); err != nil {
+	if err := v.buffer.Push(t.Context(), textItem("")); err != nil {
 		t.Error(err)
 	}
 	v.buffer.Close(nil)
@@ -340,7 +333,7 @@ func TestWaitingMessagesAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := newGatedStdout(t, `{"type": "stdout", "batch": {"linger": "10s"}}`, BufferSpec{MaxMessages: 10, MaxBytes: 100})
 		defer v.buffer.Close(nil)
-		if err := v.buffer.Push(t.Context(), "x"); err != nil {
+		if err := v.buffer.Push(t.Context(), textItem("x")); err != nil {
 			t.Fatal(err)
 		}
 		expectState := func(want string) {

@@ -19,14 +19,14 @@ const lagLimit = 2 * time.Second
 var errLagging = fmt.Errorf("the sink is %w: messages wait for more than %s; check the receiver and the load of this node, or raise sink.batch.max", limit.ErrSlow, lagLimit)
 
 // MaxWait returns how long a message can wait for the sink while the condition shows no error.
-func (b *Buffer[T]) MaxWait() time.Duration {
+func (b *Buffer) MaxWait() time.Duration {
 	return lagLimit + time.Duration(b.Sink.spec.Batch.Linger)
 }
 
 // inheritError keeps the error of the previous run, if it had one, in the condition: a move cures nothing by itself. An
 // error of the source stays until the next attempt to connect ends. One of the sink stays until the next attempt to
 // send, or for stall.SilenceProof if there is nothing to send.
-func (b *Buffer[T]) inheritError(past *cluster.Condition) {
+func (b *Buffer) inheritError(past *cluster.Condition) {
 	switch {
 	case past == nil:
 	case past.Attempts > 0 || !control.IsOpen(past.State):
@@ -46,7 +46,7 @@ func (b *Buffer[T]) inheritError(past *cluster.Condition) {
 
 // Show sets the condition of the connection. Errors of the sink are reported only while the source works: the state is
 // connected or that of a successful poll, or the source waits in [Buffer.Flush].
-func (b *Buffer[T]) Show(c cluster.Condition) {
+func (b *Buffer) Show(c cluster.Condition) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.connCondition = c
@@ -55,7 +55,7 @@ func (b *Buffer[T]) Show(c cluster.Condition) {
 
 // ShowTrying reports that a connection attempt is in progress. reason explains an attempt that is taking long. If
 // reason is nil, the previous error stays visible until the attempt ends.
-func (b *Buffer[T]) ShowTrying(state string, reason error) {
+func (b *Buffer) ShowTrying(state string, reason error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.connCondition.State, b.connCondition.NextTry = state, time.Time{}
@@ -66,7 +66,7 @@ func (b *Buffer[T]) ShowTrying(state string, reason error) {
 }
 
 // recordAttempt records the result of a send attempt and updates the condition.
-func (b *Buffer[T]) recordAttempt(err error) {
+func (b *Buffer) recordAttempt(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err != nil || b.sendErr != nil || b.pastErr != nil {
@@ -77,7 +77,7 @@ func (b *Buffer[T]) recordAttempt(err error) {
 }
 
 // setRejectionError sets b.rejectionErr and reports the condition. The caller holds b.mu.
-func (b *Buffer[T]) setRejectionError(err error) {
+func (b *Buffer) setRejectionError(err error) {
 	if err != nil || b.rejectionErr != nil {
 		b.rejectionErr = err
 		b.reportCondition()
@@ -85,7 +85,7 @@ func (b *Buffer[T]) setRejectionError(err error) {
 }
 
 // setFlag sets b.full or b.lagging, and reports the condition if the flag changed. The caller holds b.mu.
-func (b *Buffer[T]) setFlag(flag *bool, to bool) {
+func (b *Buffer) setFlag(flag *bool, to bool) {
 	if *flag != to {
 		*flag = to
 		b.reportCondition()
@@ -93,7 +93,7 @@ func (b *Buffer[T]) setFlag(flag *bool, to bool) {
 }
 
 // findSinkError returns why the sink does not take messages as fast as they come, or nil. The caller holds b.mu.
-func (b *Buffer[T]) findSinkError() error {
+func (b *Buffer) findSinkError() error {
 	switch err := cmp.Or(b.sendErr, b.rejectionErr); {
 	case err != nil:
 		return err
@@ -110,20 +110,20 @@ func (b *Buffer[T]) findSinkError() error {
 }
 
 // isSinkFailing reports whether the sink has an error other than being slow. The caller holds b.mu.
-func (b *Buffer[T]) isSinkFailing() bool {
+func (b *Buffer) isSinkFailing() bool {
 	return b.sendErr != nil || b.rejectionErr != nil || b.outage != nil && b.outage.blockedErr != nil
 }
 
 // waitsForCPU reports whether the only sign of trouble is that messages pile up, on a node that lacks CPU time. The node
 // says that once, and the feed doesn't blame its sink. The caller holds b.mu.
-func (b *Buffer[T]) waitsForCPU() bool {
+func (b *Buffer) waitsForCPU() bool {
 	err := b.findSinkError()
 	return (errors.Is(err, errLagging) || errors.Is(err, ErrFull)) && limit.FindCPU(b.held).IsShort()
 }
 
 // reportCondition combines the connection's condition with errors of the sink and the buffer, and passes the result to
 // the owner. The caller holds b.mu.
-func (b *Buffer[T]) reportCondition() {
+func (b *Buffer) reportCondition() {
 	c, sinkErr := b.connCondition, b.describeOutage(b.findSinkError())
 	// A source that waits in Flush works, although it may report that only afterwards.
 	if b.flushed != nil || slices.Contains([]string{control.StateConnected, "ready", "partial", "behind"}, c.State) {

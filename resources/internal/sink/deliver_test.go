@@ -3,6 +3,8 @@ package sink
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -10,56 +12,69 @@ import (
 )
 
 // idleOwner has the methods of an Owner that most tests don't observe.
-type idleOwner[T any] struct{}
+type idleOwner struct{}
 
-func (idleOwner[T]) Size(*T) int                        { return 0 }
-func (idleOwner[T]) MeasureMemory(*T) int               { return 0 }
-func (idleOwner[T]) Missed(Gap) bool                    { return false }
-func (idleOwner[T]) Dropped(string, int)                {}
-func (idleOwner[T]) DroppedOverBudget(error)            {}
-func (idleOwner[T]) Report(cluster.Condition)           {}
-func (idleOwner[T]) Sent(uint64)                        {}
-func (idleOwner[T]) Since(_ *T, at time.Time) time.Time { return at }
-func (idleOwner[T]) Lost(_, _ uint64)                   {}
-func (idleOwner[T]) Abandoned(*RefusedError)            {}
-func (idleOwner[T]) Overtaken()                         {}
-func (idleOwner[T]) DeadLettered(error)                 {}
-func (idleOwner[T]) MayBlock() bool                     { return true }
-func (idleOwner[T]) DescribeBacklog() stall.Backlog     { return stall.Backlog{} }
+func (idleOwner) Overhead() int                  { return 0 }
+func (idleOwner) Missed(Gap) bool                { return false }
+func (idleOwner) Discarded(int)                  {}
+func (idleOwner) Overflowed(error)               {}
+func (idleOwner) Report(cluster.Condition)       {}
+func (idleOwner) Sent(uint64)                    {}
+func (idleOwner) Lost(_, _ uint64)               {}
+func (idleOwner) Abandoned(int, error)           {}
+func (idleOwner) Overtaken()                     {}
+func (idleOwner) DeadLettered(error)             {}
+func (idleOwner) MayBlock() bool                 { return true }
+func (idleOwner) DescribeBacklog() stall.Backlog { return stall.Backlog{} }
 
-// messageOwner is the Owner of a Buffer whose items are whole messages. Its sink gets no gaps.
+// messageOwner is the Owner of the Buffer of deliver. Its sink gets no gaps.
 type messageOwner struct {
-	idleOwner[Message]
+	idleOwner
 	origin    Message
 	abandoned RefusedError
 }
 
 func (o *messageOwner) Origin() Message { return o.origin }
 
-func (o *messageOwner) Fill(m, item *Message) bool {
-	*m = *item
-	return true
+func (o *messageOwner) Abandoned(n int, reason error) {
+	o.abandoned = RefusedError{Messages: o.abandoned.Messages + n, Err: reason}
 }
 
-func (o *messageOwner) Abandoned(e *RefusedError) {
-	o.abandoned = RefusedError{Messages: o.abandoned.Messages + e.Messages, Err: e.Err}
+// RefusedError describes messages that the sink has abandoned.
+type RefusedError struct {
+	Messages int
+	Err      error // the reason for the last of the messages
 }
 
-// deliver sends messages to s as a poll does: it pushes them into a Buffer, and flushes that. ctx stands for the claim.
-// s stays open, and keeps its connection and its batch size for the next call.
+// Error returns the number of abandoned messages and the reason.
+func (e *RefusedError) Error() string {
+	return fmt.Sprintf("send to sink: %d abandoned: %v", e.Messages, e.Err)
+}
+
+// Unwrap returns e.Err.
+func (e *RefusedError) Unwrap() error { return e.Err }
+
+// textItem returns an item that its source has just sent.
+func textItem(text string) Item {
+	return Item{Type: "drm.test.message", Data: slices.Clip([]byte(text)), Since: time.Now()}
+}
+
+// deliver sends messages to s as a poll does: it queues them in a Buffer, and flushes that. ctx stands for the claim.
+// All messages get the Source of the first. s stays open, and keeps its connection and its batch size for the next
+// call.
 //
 // The error is the cause of ctx, or why rejected messages are still waiting, or a *RefusedError for abandoned ones.
 func deliver(ctx context.Context, s Sink, messages []Message) error {
 	owner := &messageOwner{origin: messages[0]}
-	b := &Buffer[Message]{Sink: s, owner: owner, held: ctx, seq: max(messages[0].Seq, 1) - 1}
+	b := &Buffer{Sink: s, owner: owner, held: ctx, seq: max(messages[0].Seq, 1) - 1}
 	b.Sink.onAttempt = func(err error) {
 		b.recordAttempt(err)
 		s.onAttempt(err)
 	}
 	for _, m := range messages {
-		if err := b.Push(context.Background(), m); err != nil {
-			return err
-		}
+		item := Item{ID: m.ID, Type: m.Type, Subject: m.Subject, Data: m.Data, ContentType: m.ContentType, IsChange: m.IsChange}
+		b.addItem(&item)
+		b.enqueue(&element{item: item, at: m.Time}) // Push would replace the time
 	}
 	err := b.Flush()
 	b.mu.Lock()

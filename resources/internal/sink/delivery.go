@@ -11,19 +11,19 @@ import (
 )
 
 // delivery is the state of a Buffer's delivery goroutine.
-type delivery[T any] struct {
-	*Buffer[T]
+type delivery struct {
+	*Buffer
 	suspects // see rejection.go
 
-	batch    []element[T] // being sent; nil between batches
-	messages []Message    // made from batch
-	accepted int          // messages that the sink took from the batch during which the run ended
-	lagTimer *time.Timer  // nil until the first batch
-	lagAt    time.Time    // when the last batch will have waited for MaxWait; guarded by Buffer.mu
+	batch    []element   // being sent; nil between batches
+	messages []Message   // made from batch
+	accepted int         // messages that the sink took from the batch during which the run ended
+	lagTimer *time.Timer // nil until the first batch
+	lagAt    time.Time   // when the last batch will have waited for MaxWait; guarded by Buffer.mu
 }
 
 // run sends the queue to the sink, in order, until nothing is left or ctx ends.
-func (d *delivery[T]) run(ctx context.Context) {
+func (d *delivery) run(ctx context.Context) {
 	d.awaitLone(ctx)
 	for {
 		var err error
@@ -49,7 +49,7 @@ func (d *delivery[T]) run(ctx context.Context) {
 }
 
 // sendBatch offers d.batch to the sink, and frees its room in the buffer.
-func (d *delivery[T]) sendBatch(ctx context.Context) error {
+func (d *delivery) sendBatch(ctx context.Context) error {
 	d.startLagTimer()
 	defer d.lagTimer.Stop()
 	d.messages = d.appendMessages(slices.Grow(d.messages[:0], len(d.batch)), d.batch)
@@ -65,7 +65,7 @@ func (d *delivery[T]) sendBatch(ctx context.Context) error {
 
 // startLagTimer arranges for the condition to show when d.batch has waited for longer than MaxWait. Messages of a
 // source that can wait are not late while they are queued, so for them only the time of sending counts.
-func (d *delivery[T]) startLagTimer() {
+func (d *delivery) startLagTimer() {
 	now := time.Now()
 	since := d.batch[0].at
 	if d.spec == nil || since.IsZero() {
@@ -89,13 +89,11 @@ func (d *delivery[T]) startLagTimer() {
 }
 
 // appendMessages converts the items and gaps of batch into numbered messages and appends them to messages.
-func (b *Buffer[T]) appendMessages(messages []Message, batch []element[T]) []Message {
+func (b *Buffer) appendMessages(messages []Message, batch []element) []Message {
 	origin := b.owner.Origin()
 	names := b.Sink.listRequiredNames()
-	var m Message // escapes to the heap, so it is declared outside the loop
 	for i := range batch {
-		e := &batch[i]
-		m = origin
+		e, m := &batch[i], origin
 		if e.gap != nil {
 			b.owner.Lost(b.seq+1, b.seq+e.gap.seqCount)
 			b.seq += e.gap.seqCount
@@ -106,11 +104,10 @@ func (b *Buffer[T]) appendMessages(messages []Message, batch []element[T]) []Mes
 			}
 			continue
 		}
-		if b.fillMessage(&m, e) {
-			b.seq++
-			if len(names) == 0 || b.replaceNameless(&m, e, names) {
-				messages = append(messages, m)
-			}
+		b.fillMessage(&m, e)
+		b.seq++
+		if len(names) == 0 || b.replaceNameless(&m, e, names) {
+			messages = append(messages, m)
 		}
 	}
 	return messages
@@ -126,7 +123,7 @@ func (s Sink) listRequiredNames() []*nameTemplate {
 
 // replaceNameless turns m, the message of e, into a gap if it lacks a value for one of names. Unlike a rejected
 // message, it does not wait, because no repair of the sink can help it. The result is false if nothing is left to send.
-func (b *Buffer[T]) replaceNameless(m *Message, e *element[T], names []*nameTemplate) bool {
+func (b *Buffer) replaceNameless(m *Message, e *element, names []*nameTemplate) bool {
 	var err error
 	for i := 0; i < len(names) && err == nil; i++ {
 		_, err = names[i].expand(*m)
@@ -136,31 +133,32 @@ func (b *Buffer[T]) replaceNameless(m *Message, e *element[T], names []*nameTemp
 	}
 	b.owner.Lost(e.seq, e.seq)
 	b.Sink.countAbandoned(*m, 1)
-	b.owner.Abandoned(&RefusedError{Messages: 1, Err: err})
-	g := Gap{From: b.findStart(e).UTC(), To: e.at.UTC(), Reason: err.Error()}
+	b.owner.Abandoned(1, err)
+	g := Gap{From: e.findStart().UTC(), To: e.at.UTC(), Reason: err.Error()}
 	*m = b.owner.Origin()
 	b.Sink.fillGapMessage(m, g, e.seq)
 	return b.owner.Missed(g)
 }
 
-// fillMessage completes m, a result of Owner.Origin, from the item of e, and gives both the number after b.seq. It
-// returns false if the owner skips the item.
-func (b *Buffer[T]) fillMessage(m *Message, e *element[T]) bool {
-	m.Time = e.at
-	if !b.owner.Fill(m, &e.item) {
-		return false
-	}
+// fillMessage completes m, a result of Owner.Origin, from the item of e, and gives both the number after b.seq.
+func (b *Buffer) fillMessage(m *Message, e *element) {
+	e.copyTo(m)
 	m.Seq, e.seq = b.seq+1, b.seq+1
 	if m.ID == "" {
 		epoch := strconv.AppendInt(make([]byte, 0, 48), m.Epoch, 10)
 		m.ID = string(strconv.AppendUint(append(epoch, '-'), m.Seq, 10))
 	}
-	return true
+}
+
+// copyTo copies the item of e and its arrival time to m.
+func (e *element) copyTo(m *Message) {
+	i := &e.item
+	m.ID, m.Type, m.Subject, m.Data, m.ContentType, m.IsChange, m.Time = i.ID, i.Type, i.Subject, i.Data, i.ContentType, i.IsChange, e.at
 }
 
 // sendMessages passes one batch of messages to the sink, and returns those that it has not taken. giveUpFrom is the time
 // from which retry.give_up is measured. The error is the cause of ctx.
-func (d *delivery[T]) sendMessages(ctx context.Context, messages []Message, giveUpFrom time.Time) (rejected []Message, err error) {
+func (d *delivery) sendMessages(ctx context.Context, messages []Message, giveUpFrom time.Time) (rejected []Message, err error) {
 	if len(messages) == 0 {
 		return nil, fence.Cause(ctx)
 	}

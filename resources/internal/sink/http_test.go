@@ -318,7 +318,8 @@ func TestHTTPRequestsHaveDistinctIDs(t *testing.T) {
 	messages[0].ID, messages[2].ID, messages[2].Source = "a\nb", "a\nb", "drm/websocket/other"
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	if err := deliver(ctx, openHTTP(t, rec.URL, `, "batch": {"max": 2}`, ignore), messages); err != nil {
+	s := openHTTP(t, rec.URL, `, "batch": {"max": 2}`, ignore)
+	if err := errors.Join(deliver(ctx, s, messages[:2]), deliver(ctx, s, messages[2:])); err != nil {
 		t.Fatal(err)
 	}
 	ids := map[string]bool{}

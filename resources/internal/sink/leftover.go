@@ -6,7 +6,6 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/metrics"
 )
 
 // Leftover is what a run has not delivered by its end. After an edit of only sink or buffer, the next run queues it
@@ -22,14 +21,14 @@ func (l *Leftover) Count() int { return countData(l.Messages) }
 
 // keepsQueue reports whether the undelivered messages go to the next run. They don't if the source sends them again.
 // The caller holds b.mu.
-func (b *Buffer[T]) keepsQueue() bool {
+func (b *Buffer) keepsQueue() bool {
 	backlog := b.owner.DescribeBacklog()
 	return stall.FindGuard(b.held).FindStop().KeepsBuffer && !backlog.Replayable && !backlog.CanWait
 }
 
 // endUndelivered keeps or drops everything that the sink has not accepted, and marks the Buffer closed. It is called
 // when the claim is lost, or Close gives up.
-func (d *delivery[T]) endUndelivered() {
+func (d *delivery) endUndelivered() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	left, count := &Leftover{Since: time.Now()}, int(d.heldCount)-d.accepted
@@ -39,15 +38,15 @@ func (d *delivery[T]) endUndelivered() {
 			count++
 		}
 	}
-	for _, elements := range [][]element[T]{d.batch, d.queue} {
+	for _, elements := range [][]element{d.batch, d.queue} {
 		for i := range elements { // a gap may begin before the messages that precede it
-			left.Since = times.Earlier(left.Since, d.findStart(&elements[i]))
+			left.Since = times.Earlier(left.Since, elements[i].findStart())
 		}
 	}
 	if d.undelivered = left; d.keepsQueue() {
 		left.Messages = d.listUndelivered()
 	} else {
-		d.owner.Dropped(metrics.DropStopped, count)
+		d.owner.Discarded(count)
 	}
 	d.heldCount, d.heldBytes, d.heldCost, d.suspectsCost, d.closed = 0, 0, 0, 0, true
 	d.updateCharge()
@@ -56,7 +55,7 @@ func (d *delivery[T]) endUndelivered() {
 }
 
 // listUndelivered returns the rejected messages, all of the interrupted batch, and the queue. The caller holds d.mu.
-func (d *delivery[T]) listUndelivered() []Message {
+func (d *delivery) listUndelivered() []Message {
 	all := slices.Concat(d.rejected, d.resend)
 	if d.batch != nil {
 		all = append(all, d.messages...)
@@ -66,18 +65,18 @@ func (d *delivery[T]) listUndelivered() []Message {
 	for i := range d.queue {
 		e := &d.queue[i]
 		m := d.owner.Origin()
-		if m.Time = e.at; e.gap != nil {
+		if e.gap != nil {
 			d.Sink.fillGapMessage(&m, e.gap.toReport(), 0)
-		} else if !d.owner.Fill(&m, &e.item) {
-			continue
+		} else {
+			e.copyTo(&m)
 		}
 		all = append(all, m)
 	}
 	return all
 }
 
-// Restore queues the Leftover of the last run, whatever the limits. newItem converts a message that is not a gap.
-func (b *Buffer[T]) Restore(left *Leftover, newItem func(Message) T) {
+// Restore queues the Leftover of the last run, whatever the limits.
+func (b *Buffer) Restore(left *Leftover) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, m := range left.Messages {
@@ -85,9 +84,9 @@ func (b *Buffer[T]) Restore(left *Leftover, newItem func(Message) T) {
 			b.enqueueGap(&gap{Gap: parseGap(m), seqCount: 1})
 			continue
 		}
-		e := element[T]{item: newItem(m), at: m.Time}
-		b.addItem(b.measureItem(&e))
-		b.enqueue(&e)
+		item := Item{ID: m.ID, Type: m.Type, Subject: m.Subject, Data: m.Data, ContentType: m.ContentType, IsChange: m.IsChange, Since: left.Since}
+		b.addItem(&item)
+		b.enqueue(&element{item: item, at: m.Time})
 	}
 	b.startDelivery()
 }

@@ -22,22 +22,22 @@ import (
 const minGroupedMessages, minGroupedBytes = 1000, 1 << 20
 
 // loneMessage is the message that a Buffer has in a writeGroup.
-type loneMessage[T any] struct {
+type loneMessage struct {
 	groupEntry
 	group    *writeGroup
-	element  element[T]
+	element  element
 	lagTimer *time.Timer
 	ended    chan struct{} // closed by finishLone; nil unless a delivery is waiting
 }
 
 // maySendLone reports whether a message that is being pushed may be a lone one. The caller holds b.mu.
-func (b *Buffer[T]) maySendLone() bool {
+func (b *Buffer) maySendLone() bool {
 	return len(b.queue) == 0 && b.spec != nil && b.spec.admits(minGroupedMessages, minGroupedBytes)
 }
 
 // ShareWrite sends the queue as a lone message, if it has just one. It is for a Buffer without limits, which delivers
 // nothing before Flush, and whose next message is not due within groupInterval.
-func (b *Buffer[T]) ShareWrite() {
+func (b *Buffer) ShareWrite() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.queue) == 1 && b.queue[0].gap == nil && !b.closed && b.sendLone(&b.queue[0]) {
@@ -46,7 +46,7 @@ func (b *Buffer[T]) ShareWrite() {
 }
 
 // findGroup returns the writeGroup for the Buffer's only message, or nil if that needs a delivery. The caller holds b.mu.
-func (b *Buffer[T]) findGroup() *writeGroup {
+func (b *Buffer) findGroup() *writeGroup {
 	if b.delivering || b.lone != nil || b.sendErr != nil || b.pastErr != nil || b.heldBytes > maxGroupBytes {
 		return nil
 	}
@@ -61,12 +61,12 @@ func (b *Buffer[T]) findGroup() *writeGroup {
 }
 
 // sendLone passes the item of e to its writeGroup, and returns false if it has none. The caller holds b.mu.
-func (b *Buffer[T]) sendLone(e *element[T]) bool {
+func (b *Buffer) sendLone(e *element) bool {
 	group := b.findGroup()
 	if group == nil {
 		return false
 	}
-	l := &loneMessage[T]{group: group, element: *e}
+	l := &loneMessage{group: group, element: *e}
 	l.ctx, l.target, l.message = b.openSendContext(), b.Sink.target, b.owner.Origin()
 	b.fillMessage(&l.message, &l.element)
 	l.finish = func(err error) { b.finishLone(l, err) }
@@ -81,7 +81,7 @@ func (b *Buffer[T]) sendLone(e *element[T]) bool {
 }
 
 // finishLone settles l, or puts it back into the queue if err is not nil. Only the first call for l has an effect.
-func (b *Buffer[T]) finishLone(l *loneMessage[T], err error) {
+func (b *Buffer) finishLone(l *loneMessage, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.lone != l {
@@ -110,7 +110,7 @@ func (b *Buffer[T]) finishLone(l *loneMessage[T], err error) {
 }
 
 // awaitLone returns when the Buffer has no lone message. If ctx ends first, the message counts as undelivered.
-func (b *Buffer[T]) awaitLone(ctx context.Context) {
+func (b *Buffer) awaitLone(ctx context.Context) {
 	b.mu.Lock()
 	l := b.lone
 	if l == nil {

@@ -36,14 +36,14 @@ func openSlowFeed(t *testing.T, set *Set, to string) *slowFeed {
 	return f
 }
 
-func (f *slowFeed) Sent(seq uint64)                    { f.sent.Store(seq); f.settled <- seq }
-func (f *slowFeed) MayBlock() bool                     { return cap(f.settled) == 0 }
-func (f *slowFeed) DroppedOverBudget(error)            {}
-func (f *slowFeed) Since(*string, time.Time) time.Time { return time.Unix(1, 0) }
+func (f *slowFeed) Sent(seq uint64) { f.sent.Store(seq); f.settled <- seq }
+func (f *slowFeed) MayBlock() bool  { return cap(f.settled) == 0 }
 
 func (f *slowFeed) push(messages ...string) {
 	for _, m := range messages {
-		_ = f.buffer.Push(f.held, m) // a failure shows in f.dropped
+		item := textItem(m)
+		item.Since = time.Unix(1, 0)
+		_ = f.buffer.Push(f.held, item) // a failure shows in f.dropped
 	}
 }
 

@@ -33,7 +33,7 @@ type sinkTest struct {
 
 // judgeMove returns whether the feed may make an optional move now, and begins a test of the sink if that depends on
 // one. The node's loop calls it, and so it doesn't wait for b.mu, whose holder may be writing to the log.
-func (b *Buffer[T]) judgeMove() stall.Verdict {
+func (b *Buffer) judgeMove() stall.Verdict {
 	if !b.mu.TryLock() {
 		return stall.Stay
 	}
@@ -56,7 +56,7 @@ func (b *Buffer[T]) judgeMove() stall.Verdict {
 
 // testSink begins or continues the test of the sink, and reports whether the feed has caught up: the sink has accepted
 // what was queued when the test began, and at most one batch waits behind the one being sent. The caller holds b.mu.
-func (b *Buffer[T]) testSink(now stall.Backlog) bool {
+func (b *Buffer) testSink(now stall.Backlog) bool {
 	defer wakeWaiters(&b.batchReady) // ends a linger
 	if b.sinkTest == nil || time.Since(b.sinkTest.began) > sinkTestDuration {
 		b.sinkTest = &sinkTest{now.Queued, time.Now()}
@@ -66,7 +66,7 @@ func (b *Buffer[T]) testSink(now stall.Backlog) bool {
 
 // mayDiscard reports whether the source can replay the buffer, or the feed is losing messages anyway. The caller holds
 // b.mu.
-func (b *Buffer[T]) mayDiscard(backlog stall.Backlog) bool {
+func (b *Buffer) mayDiscard(backlog stall.Backlog) bool {
 	isSilentFor := func(d time.Duration) bool {
 		return b.outage != nil && b.outage.unanswered.HasBegun() && b.outage.unanswered.HasLasted(d)
 	}
@@ -84,7 +84,7 @@ func (b *Buffer[T]) mayDiscard(backlog stall.Backlog) bool {
 }
 
 // holdsMessages reports whether a stop without a flush may discard a message. The caller holds b.mu.
-func (b *Buffer[T]) holdsMessages(backlog stall.Backlog) bool {
+func (b *Buffer) holdsMessages(backlog stall.Backlog) bool {
 	// The next run reports an undelivered gap again. But b.heldCount also lacks rejected messages, and those that wait
 	// in the connection of a feed that has stopped reading.
 	onlyGapsWait := b.spec != nil && b.sendErr != nil && b.rejectionErr == nil

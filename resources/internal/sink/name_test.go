@@ -203,7 +203,7 @@ func TestNamelessMessage(t *testing.T) {
 			b.Open(set, readSpec(t, `{"type": "event", "topic": `+fields+`}`), nil, cluster.Claim{Held: t.Context()}, newIdleCache(), owner)
 			defer b.Close(nil)
 			ctx := t.Context()
-			if err := errors.Join(b.Push(ctx, `{"s":"a"}`), b.Push(ctx, `{}`), b.Push(ctx, `{"s":"b"}`), b.Push(ctx, `pong`), b.Flush()); err != nil {
+			if err := errors.Join(b.Push(ctx, textItem(`{"s":"a"}`)), b.Push(ctx, textItem(`{}`)), b.Push(ctx, textItem(`{"s":"b"}`)), b.Push(ctx, textItem(`pong`)), b.Flush()); err != nil {
 				t.Fatal(err)
 			}
 			if got := fmt.Sprintf("%v, %d dropped, settled to %d", topics, count.Lost(), owner.sent.Load()); got != want {

@@ -43,7 +43,7 @@ type outage struct {
 }
 
 // openOutage returns b.outage, which it begins if there is none. The caller holds b.mu.
-func (b *Buffer[T]) openOutage() *outage {
+func (b *Buffer) openOutage() *outage {
 	if b.outage == nil {
 		b.outage = &outage{timer: limit.AfterFunc(b.held, outageCheckInterval, b.checkOutage)}
 	}
@@ -81,7 +81,7 @@ func isUnanswered(err error) bool {
 }
 
 // checkOutage reports the condition if it has changed without an attempt, and ends the outage with the sink's error.
-func (b *Buffer[T]) checkOutage() {
+func (b *Buffer) checkOutage() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	o := b.outage
@@ -111,14 +111,14 @@ func (b *Buffer[T]) checkOutage() {
 
 // isCutOff reports whether the source waits for a failing sink, and has had no connection for longer than a reconnect
 // takes. A source that doesn't wait connects again by itself. The caller holds b.mu.
-func (b *Buffer[T]) isCutOff() bool {
+func (b *Buffer) isCutOff() bool {
 	o, waitsForSink := b.outage, (b.roomFreed != nil || b.flushed != nil) && b.isSinkFailing()
 	return waitsForSink && o != nil && !o.disconnectedAt.IsZero() && time.Since(o.disconnectedAt) >= stall.TrialAfter
 }
 
 // explainStay returns why the feed has just refused a move, or would refuse the trial that is due. Otherwise it returns
 // "". The caller holds b.mu, and b.outage is not nil.
-func (b *Buffer[T]) explainStay() string {
+func (b *Buffer) explainStay() string {
 	switch backlog := b.owner.DescribeBacklog(); {
 	case b.mayDiscard(backlog):
 	case time.Since(b.outage.refusedAt) < 2*sinkTestDuration: // the node keeps asking
@@ -131,7 +131,7 @@ func (b *Buffer[T]) explainStay() string {
 
 // describeOutage returns the sink's error as the node needs it to decide on a trial or a retry, or nil if the sink may
 // not be at fault. The caller holds b.mu.
-func (b *Buffer[T]) describeOutage(err error) error {
+func (b *Buffer) describeOutage(err error) error {
 	if err == nil || b.closed {
 		return err
 	}
@@ -149,7 +149,7 @@ func (b *Buffer[T]) describeOutage(err error) error {
 }
 
 // warnOfBuffer adds to the error of a source which of its remedies would lose messages. The caller holds b.mu.
-func (b *Buffer[T]) warnOfBuffer(sourceErr error) error {
+func (b *Buffer) warnOfBuffer(sourceErr error) error {
 	if sourceErr == nil || b.closed || b.spec == nil || b.heldCount == 0 && b.rejectionErr == nil {
 		return sourceErr
 	}

@@ -31,7 +31,7 @@ func openFailingFeed(t *testing.T, retry string, spec BufferSpec, n int, fail fu
 	v.buffer.Show(cluster.Condition{State: control.StateConnected})
 	go func() {
 		for range n {
-			_ = v.buffer.Push(t.Context(), "m") // it may block or drop
+			_ = v.buffer.Push(t.Context(), textItem("m")) // it may block or drop
 		}
 	}()
 	t.Cleanup(func() { v.buffer.Close(nil) })
@@ -72,7 +72,7 @@ func TestBlockedOutputAsksForATrial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := newGatedStdout(t, `{"type": "stdout"}`, BufferSpec{MaxMessages: 2000, MaxBytes: 1 << 20})
 		defer v.buffer.Close(nil)
-		_ = v.buffer.Push(t.Context(), "m") // it has room
+		_ = v.buffer.Push(t.Context(), textItem("m")) // it has room
 		err := v.readErrorAfter(30 * time.Second)
 		if !asksForTrial(err) || !strings.Contains(fmt.Sprint(err), "the write is blocked") {
 			t.Errorf("the error is %+v, want a blocked write, and a trial", stall.Find(err))
@@ -154,7 +154,7 @@ func TestSinkErrorOutlastsAMove(t *testing.T) {
 				}
 			}
 			if test.pushes {
-				_ = v.buffer.Push(t.Context(), "m") // it has room
+				_ = v.buffer.Push(t.Context(), textItem("m")) // it has room
 			}
 			if got := fmt.Sprint(v.readErrorAfter(10 * time.Second)); !strings.HasSuffix(got, test.want) {
 				t.Errorf("%s: the error is %s, want %s", name, got, test.want)

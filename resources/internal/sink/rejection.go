@@ -46,11 +46,11 @@ type suspects struct {
 // place records where a rejected message belongs in the feed.
 type place struct {
 	firstSeq uint64    // the first sequence number that it stands for; below its own for a gap
-	since    time.Time // see Buffer.findStart
+	since    time.Time // see element.findStart
 }
 
 // offerMessages sends messages that follow d.rejected, and judges the rejected ones as far as the result allows.
-func (d *delivery[T]) offerMessages(ctx context.Context, messages []Message) error {
+func (d *delivery) offerMessages(ctx context.Context, messages []Message) error {
 	giveUpFrom := time.Now()
 	if !d.Sink.keepsRejected() { // a gap that is owed goes first, and shares retry.give_up with the messages
 		if err := d.sendOwedGaps(ctx, giveUpFrom, false); err != nil {
@@ -107,7 +107,7 @@ func findLastAccepted(messages, rejected []Message) uint64 {
 }
 
 // recordPlaces adds those of the rejected messages that come from d.batch to d.places.
-func (d *delivery[T]) recordPlaces(rejected []Message) {
+func (d *delivery) recordPlaces(rejected []Message) {
 	if d.places == nil {
 		d.places, d.backoff = map[uint64]place{}, d.Sink.spec.backoff()
 	}
@@ -116,7 +116,7 @@ func (d *delivery[T]) recordPlaces(rejected []Message) {
 		if _, found := slices.BinarySearchFunc(rejected, e.seq, compareSeq); !found {
 			continue
 		}
-		p := place{firstSeq: e.seq, since: d.findStart(e)}
+		p := place{firstSeq: e.seq, since: e.findStart()}
 		if e.gap != nil {
 			p.firstSeq -= e.gap.seqCount - 1
 		}
@@ -126,7 +126,7 @@ func (d *delivery[T]) recordPlaces(rejected []Message) {
 
 // replaceWithGap returns one gap that covers rejected messages and gaps, under the last of their numbers, and gives it
 // their place.
-func (d *delivery[T]) replaceWithGap(messages []Message) Message {
+func (d *delivery) replaceWithGap(messages []Message) Message {
 	last, firstSeq := messages[len(messages)-1], d.places[messages[0].Seq].firstSeq
 	covering := gap{From: last.Time}
 	for _, m := range messages {
@@ -145,7 +145,7 @@ func (d *delivery[T]) replaceWithGap(messages []Message) Message {
 
 // abandonMessages counts messages as lost, and sends a gap in place of each unbroken run of them. sinkWorks means that
 // the sink has just accepted another message. If not, the gaps get a single attempt.
-func (d *delivery[T]) abandonMessages(ctx context.Context, messages []Message, sinkWorks bool) error {
+func (d *delivery) abandonMessages(ctx context.Context, messages []Message, sinkWorks bool) error {
 	var owed []Message
 	lost := 0
 	for len(messages) > 0 {
@@ -163,7 +163,7 @@ func (d *delivery[T]) abandonMessages(ctx context.Context, messages []Message, s
 	}
 	if lost > 0 {
 		d.Sink.countAbandoned(d.owner.Origin(), lost)
-		d.owner.Abandoned(&RefusedError{Messages: lost, Err: d.reason})
+		d.owner.Abandoned(lost, d.reason)
 	}
 	var giveUpFrom time.Time
 	if d.rejected = owed; sinkWorks {
@@ -173,7 +173,7 @@ func (d *delivery[T]) abandonMessages(ctx context.Context, messages []Message, s
 }
 
 // countAdjacent returns how many leading rejected messages have nothing between them in the feed.
-func (d *delivery[T]) countAdjacent(messages []Message) int {
+func (d *delivery) countAdjacent(messages []Message) int {
 	n := 1
 	for n < len(messages) && d.places[messages[n].Seq].firstSeq == messages[n-1].Seq+1 {
 		n++
@@ -183,7 +183,7 @@ func (d *delivery[T]) countAdjacent(messages []Message) int {
 
 // sendOwedGaps sends d.rejected, which has only gaps. They stay there if the sink fails, unless the sink is known to
 // work and so rejects gaps as such. giveUpFrom is as in sendMessages.
-func (d *delivery[T]) sendOwedGaps(ctx context.Context, giveUpFrom time.Time, sinkWorks bool) error {
+func (d *delivery) sendOwedGaps(ctx context.Context, giveUpFrom time.Time, sinkWorks bool) error {
 	for batch := range slices.Chunk(d.rejected, d.Sink.spec.Batch.Max) {
 		failed, err := d.sendMessages(ctx, batch, giveUpFrom)
 		if err != nil || len(failed) > 0 && !sinkWorks && !d.Sink.callsProgram() {
@@ -195,7 +195,7 @@ func (d *delivery[T]) sendOwedGaps(ctx context.Context, giveUpFrom time.Time, si
 }
 
 // hasProbeRoom reports whether another message may be sent while the rejected ones wait.
-func (d *delivery[T]) hasProbeRoom() bool {
+func (d *delivery) hasProbeRoom() bool {
 	size, limit := 0, maxProbeBytes
 	if d.spec != nil && d.spec.MaxBytes > 0 {
 		limit = probeBytesFactor * int(d.spec.MaxBytes)
@@ -208,7 +208,7 @@ func (d *delivery[T]) hasProbeRoom() bool {
 }
 
 // canProbe reports whether a queued message can be sent to judge the rejected ones.
-func (d *delivery[T]) canProbe() bool {
+func (d *delivery) canProbe() bool {
 	d.mu.Lock()
 	queued := len(d.queue) > 0
 	d.mu.Unlock()
@@ -218,7 +218,7 @@ func (d *delivery[T]) canProbe() bool {
 // retryRejected waits for the end of the delay or for a probe, and sends rejected messages again. The first of them
 // always goes first, which keeps the order when the sink has been repaired. After a full delay the second and one
 // further message follow, in case the sink has been repaired and the first is bad.
-func (d *delivery[T]) retryRejected(ctx context.Context) error {
+func (d *delivery) retryRejected(ctx context.Context) error {
 	expired, err := d.awaitRetry(ctx)
 	if err != nil {
 		return err
@@ -244,12 +244,12 @@ func (d *delivery[T]) retryRejected(ctx context.Context) error {
 }
 
 // resendBatch sends the next batch of d.resend.
-func (d *delivery[T]) resendBatch(ctx context.Context) error {
+func (d *delivery) resendBatch(ctx context.Context) error {
 	return d.resendMessages(ctx, min(len(d.resend), d.Sink.spec.Batch.Max))
 }
 
 // resendMessages sends the first n messages of d.resend.
-func (d *delivery[T]) resendMessages(ctx context.Context, n int) error {
+func (d *delivery) resendMessages(ctx context.Context, n int) error {
 	err := d.offerMessages(ctx, d.resend[:n])
 	if err == nil {
 		d.resend = d.resend[n:]
@@ -259,7 +259,7 @@ func (d *delivery[T]) resendMessages(ctx context.Context, n int) error {
 
 // awaitRetry shows that rejected messages are waiting, and blocks until the delay has expired or a probe is queued. It
 // returns an error if ctx ends, or if the Buffer is closed and no probe can follow.
-func (d *delivery[T]) awaitRetry(ctx context.Context) (expired bool, err error) {
+func (d *delivery) awaitRetry(ctx context.Context) (expired bool, err error) {
 	room, arrived := d.hasProbeRoom(), make(chan struct{})
 	d.mu.Lock()
 	d.setRejectionError(d.explainRejection())
@@ -291,7 +291,7 @@ func (d *delivery[T]) awaitRetry(ctx context.Context) (expired bool, err error) 
 }
 
 // explainRejection returns the error that the status shows while rejected messages wait.
-func (d *delivery[T]) explainRejection() error {
+func (d *delivery) explainRejection() error {
 	if !slices.ContainsFunc(d.rejected, func(m Message) bool { return !isGap(m) }) {
 		return fmt.Errorf("the sink does not accept a gap event: %w; repair the receiver, or set emit_gaps to false", d.reason)
 	}
@@ -301,7 +301,7 @@ func (d *delivery[T]) explainRejection() error {
 
 // findSettled returns the sequence number up to which all messages are delivered, or abandoned and covered by a gap that
 // the sink has.
-func (d *delivery[T]) findSettled() uint64 {
+func (d *delivery) findSettled() uint64 {
 	switch {
 	case len(d.rejected) > 0:
 		return d.places[d.rejected[0].Seq].firstSeq - 1
@@ -312,7 +312,7 @@ func (d *delivery[T]) findSettled() uint64 {
 }
 
 // clearSuspects resets the backoff and the status once no rejected message is left.
-func (d *delivery[T]) clearSuspects() {
+func (d *delivery) clearSuspects() {
 	if d.places == nil || len(d.rejected)+len(d.resend) > 0 {
 		return
 	}

@@ -74,7 +74,7 @@ func (p *pickySink) playStep(t *testing.T, step string) {
 	case "GAP":
 		p.buffer.Note(Gap{Reason: "away"})
 	default:
-		if err := p.buffer.Push(t.Context(), step); err != nil {
+		if err := p.buffer.Push(t.Context(), textItem(step)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -160,7 +160,7 @@ func TestSourceWaitsForABrokenSink(t *testing.T) {
 		go func() {
 			for i := range all {
 				read.Add(1)
-				if err := errors.Join(p.buffer.Push(t.Context(), fmt.Sprint(i)), p.buffer.Flush()); err != nil {
+				if err := errors.Join(p.buffer.Push(t.Context(), textItem(fmt.Sprint(i))), p.buffer.Flush()); err != nil {
 					t.Error(err)
 				}
 			}

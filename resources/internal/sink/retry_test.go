@@ -146,7 +146,7 @@ func TestStopInTheMiddleOfABatch(t *testing.T) {
 		v.buffer.Open(NewSet(Options{ReceiveBatch: d.insert}), readSpec(t, `{"type": "receive", "batch": {"linger": "1s"}}`),
 			&BufferSpec{MaxMessages: 100, MaxBytes: 100}, cluster.Claim{Held: t.Context()}, newIdleCache(), v)
 		for range 10 {
-			if err := v.buffer.Push(t.Context(), "m"); err != nil {
+			if err := v.buffer.Push(t.Context(), textItem("m")); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -2,11 +2,11 @@ package sink
 
 import (
 	"context"
-	"slices"
+	"errors"
 	"time"
-
-	"github.com/drm-cluster/drm/metrics"
 )
+
+var errOverSpec = errors.New("the sink is too slow, and the buffer is full; repair the sink, or remove buffer.max_bytes and buffer.max_messages")
 
 // usage is how much of its room a Buffer uses. It is guarded by Buffer.mu.
 type usage struct {
@@ -27,8 +27,8 @@ type usage struct {
 // has ended, the item is queued even beyond the limits, because few more can follow.
 //
 // Push returns an error if the item was not queued: ErrFull, or an error that the Buffer is closed.
-func (b *Buffer[T]) Push(ctx context.Context, item T) error {
-	e := element[T]{item: item, at: time.Now()}
+func (b *Buffer) Push(ctx context.Context, item Item) error {
+	e := element{item: item, at: time.Now()}
 	for {
 		room, err := b.tryPush(ctx, &e)
 		if room == nil {
@@ -46,7 +46,7 @@ func (b *Buffer[T]) Push(ctx context.Context, item T) error {
 }
 
 // Waited returns the last time that Push had to wait for room, or the zero time if it never had to.
-func (b *Buffer[T]) Waited() time.Time {
+func (b *Buffer) Waited() time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.blockedAt == nil {
@@ -56,7 +56,7 @@ func (b *Buffer[T]) Waited() time.Time {
 }
 
 // Len returns the number of messages that are queued or being sent.
-func (b *Buffer[T]) Len() int {
+func (b *Buffer) Len() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return int(b.heldCount)
@@ -64,10 +64,10 @@ func (b *Buffer[T]) Len() int {
 
 // tryPush queues e or drops a message according to buffer.on_full. If the caller must block instead, tryPush returns a
 // channel that is closed when room is freed.
-func (b *Buffer[T]) tryPush(ctx context.Context, e *element[T]) (room chan struct{}, err error) {
+func (b *Buffer) tryPush(ctx context.Context, e *element) (room chan struct{}, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	size, cost := b.measureItem(e)
+	size, cost := int64(len(e.item.Data)), b.measureCost(&e.item)
 	for before := b.charge; !b.closed && !b.hasRoom(size, cost, before) && ctx.Err() == nil; {
 		b.overBudget = b.fitsSpec(size)
 		b.setFlag(&b.full, true)
@@ -79,15 +79,15 @@ func (b *Buffer[T]) tryPush(ctx context.Context, e *element[T]) (room chan struc
 			return b.roomFreed, nil
 		case b.spec.OnFull == FullDropOldest && b.dropOldest():
 		default:
-			b.dropNewest(e)
+			b.enqueueGap(b.dropItem(e))
 			return nil, ErrFull
 		}
 	}
 	if b.closed {
-		b.owner.Dropped(metrics.DropStopped, 1)
+		b.owner.Discarded(1)
 		return nil, errClosed
 	}
-	b.addItem(size, cost)
+	b.addItem(&e.item)
 	b.setFlag(&b.full, b.full && (!b.overBudget || b.isOverHalfFull())) // other buffers may have freed memory
 	if b.maySendLone() && b.sendLone(e) {
 		return nil, nil
@@ -99,21 +99,10 @@ func (b *Buffer[T]) tryPush(ctx context.Context, e *element[T]) (room chan struc
 	return nil, nil
 }
 
-// measureItem returns the size and the cost of the item of e. Owner.Size would make e escape to the heap, so it gets a
-// copy in the queue's next slot. The caller holds b.mu.
-func (b *Buffer[T]) measureItem(e *element[T]) (size, cost int64) {
-	b.queue = slices.Grow(b.queue, 1)
-	spare := &b.queue[:len(b.queue)+1][len(b.queue)]
-	spare.item = e.item
-	size, cost = int64(b.owner.Size(&spare.item)), b.measureCost(&spare.item)
-	*spare = element[T]{}
-	return size, cost
-}
-
 // hasRoom reports whether a message of the given size and cost fits. An empty buffer accepts any, because an oversized
 // message would otherwise block forever. The buffer may keep the charge that it had before the message came, so that
 // drop_oldest drops no more than the message needs.
-func (b *Buffer[T]) hasRoom(size, cost, chargeBefore int64) bool {
+func (b *Buffer) hasRoom(size, cost, chargeBefore int64) bool {
 	if b.spec == nil || b.heldCount == 0 {
 		return true
 	}
@@ -122,31 +111,28 @@ func (b *Buffer[T]) hasRoom(size, cost, chargeBefore int64) bool {
 }
 
 // fitsSpec reports whether the spec's limits admit another message of the given size.
-func (b *Buffer[T]) fitsSpec(size int64) bool {
+func (b *Buffer) fitsSpec(size int64) bool {
 	return b.spec.admits(int(b.heldCount)+1, b.heldBytes+size)
 }
 
 // isOverHalfFull reports whether twice the buffer's messages would exceed a limit of the spec, or the budget.
-func (b *Buffer[T]) isOverHalfFull() bool {
+func (b *Buffer) isOverHalfFull() bool {
 	return b.spec != nil && (!b.spec.admits(2*int(b.heldCount), 2*b.heldBytes) || !b.fitsBudget(2*b.charge))
 }
 
 // dropItem counts e as dropped because the buffer is full, and returns the gap that replaces it.
-func (b *Buffer[T]) dropItem(e *element[T]) *gap {
+func (b *Buffer) dropItem(e *element) *gap {
+	cause := errOverSpec
 	if b.overBudget {
-		b.owner.DroppedOverBudget(errOverBudget)
-	} else {
-		b.owner.Dropped(metrics.DropBufferFull, 1)
+		cause = errOverBudget
 	}
-	return &gap{From: b.findStart(e), To: e.at, dropped: 1, seqCount: 1}
+	b.owner.Overflowed(cause)
+	return &gap{From: e.findStart(), To: e.at, dropped: 1, seqCount: 1}
 }
-
-// dropNewest queues a gap in place of e. It passes on a copy, so that e does not escape to the heap.
-func (b *Buffer[T]) dropNewest(e *element[T]) { b.enqueueGap(b.dropItem(new(*e))) }
 
 // dropOldest replaces the oldest queued item and the gaps before it with a single gap. It returns false if no item is
 // queued.
-func (b *Buffer[T]) dropOldest() bool {
+func (b *Buffer) dropOldest() bool {
 	var merged *gap
 	for i := range b.queue {
 		e := &b.queue[i]
@@ -171,7 +157,7 @@ func (b *Buffer[T]) dropOldest() bool {
 }
 
 // releaseBatch frees the room of a batch that was sent.
-func (b *Buffer[T]) releaseBatch(batch []element[T]) {
+func (b *Buffer) releaseBatch(batch []element) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i := range batch {
@@ -185,20 +171,20 @@ func (b *Buffer[T]) releaseBatch(batch []element[T]) {
 }
 
 // addItem adds an item to the buffer's usage. The caller holds b.mu.
-func (b *Buffer[T]) addItem(size, cost int64) {
-	b.heldCount, b.heldBytes, b.heldCost = b.heldCount+1, b.heldBytes+size, b.heldCost+cost
+func (b *Buffer) addItem(item *Item) {
+	b.heldCount, b.heldBytes, b.heldCost = b.heldCount+1, b.heldBytes+int64(len(item.Data)), b.heldCost+b.measureCost(item)
 	b.updateCharge()
 }
 
 // subtractItem removes an item from the buffer's usage. The caller holds b.mu, and must then update the charge.
-func (b *Buffer[T]) subtractItem(item *T) {
+func (b *Buffer) subtractItem(item *Item) {
 	b.heldCount--
-	b.heldBytes -= int64(b.owner.Size(item))
+	b.heldBytes -= int64(len(item.Data))
 	b.heldCost -= b.measureCost(item)
 }
 
 // announceRoom passes the room that was freed on to the budget, the condition and Push. The caller holds b.mu.
-func (b *Buffer[T]) announceRoom() {
+func (b *Buffer) announceRoom() {
 	b.updateCharge()
 	b.setFlag(&b.full, b.full && b.isOverHalfFull())
 	wakeWaiters(&b.roomFreed)

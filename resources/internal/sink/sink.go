@@ -280,17 +280,3 @@ type partialError struct {
 }
 
 func (e *partialError) Error() string { return e.err.Error() }
-
-// RefusedError describes messages that the sink has abandoned.
-type RefusedError struct {
-	Messages int
-	Err      error // the reason for the last of the messages
-}
-
-// Error returns the number of abandoned messages and the reason.
-func (e *RefusedError) Error() string {
-	return fmt.Sprintf("send to sink: %d abandoned: %v", e.Messages, e.Err)
-}
-
-// Unwrap returns e.Err.
-func (e *RefusedError) Unwrap() error { return e.Err }

@@ -38,7 +38,7 @@ func (p *progress) recordEnd(took time.Duration, err error) {
 // completeUntil is the time up to which everything that the server sent has been pushed, or the zero time if that is
 // unknown. The next run starts its gap at that time, or earlier if this Buffer has not delivered everything. Pass nil if
 // the next run detects missing messages by itself.
-func (b *Buffer[T]) Close(completeUntil *time.Time) *Leftover {
+func (b *Buffer) Close(completeUntil *time.Time) *Leftover {
 	b.AwaitDelivery()
 	b.mu.Lock()
 	b.startDelivery()
@@ -74,7 +74,7 @@ func (b *Buffer[T]) Close(completeUntil *time.Time) *Leftover {
 
 // AwaitDelivery returns when a run that was stopped has nothing left to deliver, or no reason or time to wait for its
 // sink. It polls, so that deliveries pay nothing for it.
-func (b *Buffer[T]) AwaitDelivery() {
+func (b *Buffer) AwaitDelivery() {
 	guard := stall.FindGuard(b.held)
 	if !guard.FindStop().MayFlush() {
 		return
@@ -94,7 +94,7 @@ func (b *Buffer[T]) AwaitDelivery() {
 
 // continueFlush ends any linger, and reports whether messages are left that are worth waiting for. No later message can
 // show whether the last ones were rejected for being bad. They count as bad if the feed has had such messages before.
-func (b *Buffer[T]) continueFlush(evenIfDead bool) bool {
+func (b *Buffer) continueFlush(evenIfDead bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.startDelivery()
@@ -105,7 +105,7 @@ func (b *Buffer[T]) continueFlush(evenIfDead bool) bool {
 }
 
 // isSinkDead reports whether a stop should give up on the sink. The caller holds b.mu.
-func (b *Buffer[T]) isSinkDead() bool {
+func (b *Buffer) isSinkDead() bool {
 	p := &b.Sink.retries.progress
 	if b.isSinkFailing() {
 		return time.Since(time.Unix(0, p.acceptedAt.Load())) > lagLimit
