@@ -47,12 +47,9 @@ func (s *spec) extractCursor(p *page) (string, error) {
 }
 
 // checkCursor applies cursor.invalid_when to the result of a request, or to the named event of a stream. If the
-// response matches, it returns a *polling.Trouble that wraps errCursorInvalid. Otherwise it returns err.
+// response matches, it returns a *pipeline.Failure that wraps errCursorInvalid. Otherwise it returns err.
 func (s *spec) checkCursor(a *polling.Answer, event string, err error) error {
-	failure, failed := errors.AsType[*polling.Trouble](err)
-	if failed {
-		a = failure.Answer
-	}
+	failure, failed := errors.AsType[*pipeline.Failure](err)
 	if s.Cursor.InvalidWhen.Empty() || a == nil || a.Unchanged || a.Streamed {
 		return err
 	}
@@ -69,7 +66,7 @@ func (s *spec) checkCursor(a *polling.Answer, event string, err error) error {
 		return err
 	}
 	if !failed {
-		return s.wrapTrouble(a, fmt.Errorf("%w%s", errCursorInvalid, quoteBody(p.body)))
+		return s.newFailure(a, fmt.Errorf("%w%s", errCursorInvalid, quoteBody(p.body)))
 	}
 	failure.Err = fmt.Errorf("%w; %w", failure.Err, errCursorInvalid)
 	return failure

@@ -10,6 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/polling"
 	"github.com/drm-cluster/drm/resources/internal/stream"
 )
@@ -75,7 +76,7 @@ func (r *round) readPages() error {
 		if p != nil && last == nil && from != nil && from.fingerprint != "" {
 			err = r.checkShift(from, p)
 		}
-		if failure, ok := errors.AsType[*polling.Trouble](err); ok {
+		if failure, ok := errors.AsType[*pipeline.Failure](err); ok {
 			count := w.Number - first
 			r.interruptPass(failure, from, deferred, r.chooseBookmark(from, last, w, count))
 			r.poller.onePageAtATime = r.poller.onePageAtATime || count == 1 && failure.State == control.StateThrottled
@@ -149,7 +150,7 @@ func (r *round) fetchPage(w *paging.Pager) (*page, error) {
 		err = r.out.identifyEntities(p)
 	}
 	if err != nil {
-		return nil, r.spec.wrapTrouble(a, err)
+		return nil, r.spec.newFailure(a, err)
 	}
 	return p, nil
 }
@@ -188,7 +189,7 @@ func (r *round) checkShift(from *bookmark, p *page) error {
 	if p.repeated || r.spec.Emit != emitItems || slices.ContainsFunc(p.ids, r.out.isKnown) {
 		return nil
 	}
-	return &polling.Trouble{State: control.StatePartial, Asked: r.requestedDelay, Err: fmt.Errorf("the items of page %d have changed", p.Page)}
+	return &pipeline.Failure{State: control.StatePartial, MinDelay: r.requestedDelay, Err: fmt.Errorf("the items of page %d have changed", p.Page)}
 }
 
 // chooseBookmark returns where to continue after the current page of w has failed. This poll has begun at from, and has
@@ -209,7 +210,7 @@ func (r *round) chooseBookmark(from, last *bookmark, w *paging.Pager, count int)
 // interruptPass makes the next poll continue at mark. If this poll has continued in vain, the next one begins at the first
 // page instead, because links and tokens expire, and a page may always fail. After a rate limit, mark is only deferred:
 // it is used again if that poll doesn't get as far.
-func (r *round) interruptPass(failure *polling.Trouble, from, deferred *bookmark, mark bookmark) {
+func (r *round) interruptPass(failure *pipeline.Failure, from, deferred *bookmark, mark bookmark) {
 	isInvalid := errors.Is(failure, errCursorInvalid)
 	failure.Progressed = from != nil && mark.failedAt > max(from.failedAt, from.pager.Number)
 	switch {
@@ -243,7 +244,7 @@ func (r *round) processPage(p *page, w *paging.Pager, mark *bookmark) (more bool
 	}
 	switch {
 	case err != nil:
-		return false, cmp.Or(r.out.flush(), r.spec.wrapTrouble(p.source, err))
+		return false, cmp.Or(r.out.flush(), r.spec.newFailure(p.source, err))
 	case more && errors.Is(r.out.partial, errTooManyItems): // later pages would deliver nothing
 	case more && !atLimit:
 		if more, err := r.leavePage(p, w); more || err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/polling"
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
@@ -39,7 +40,7 @@ func (p *poller) newRound(began time.Time) *round {
 	return r
 }
 
-// run performs the poll. The error is a *polling.Trouble if a retry may help.
+// run performs the poll. The error is a *pipeline.Failure if a retry may help.
 func (r *round) run() error {
 	defer r.poller.memory.Release()
 	if mayAsk, err := r.chooseCursor(); !mayAsk {
@@ -50,7 +51,7 @@ func (r *round) run() error {
 		if err := r.resetCursor(err); err != nil {
 			return err
 		}
-		if failure, ok := errors.AsType[*polling.Trouble](err); ok && failure.Asked == 0 {
+		if failure, ok := errors.AsType[*pipeline.Failure](err); ok && failure.MinDelay == 0 {
 			err = r.readPages()
 		}
 	}
@@ -116,10 +117,10 @@ func (r *round) mayListMoreLeftovers() bool {
 		(len(store.leftovers.preceding) > 0 || store.backlog.countHeld(r.out.feed) > 0)
 }
 
-// wrapTrouble returns the *polling.Trouble for a response that can't be used.
-func (s *spec) wrapTrouble(a *polling.Answer, err error) error {
-	return &polling.Trouble{
-		State: control.StateBackingOff, Asked: a.Asked, Err: fmt.Errorf("poll %s: %w", s.Secrets.RedactURL(a.URL.String()), err),
+// newFailure returns the *pipeline.Failure for a response that can't be used.
+func (s *spec) newFailure(a *polling.Answer, err error) error {
+	return &pipeline.Failure{
+		State: control.StateBackingOff, MinDelay: a.Asked, Err: fmt.Errorf("poll %s: %w", s.Secrets.RedactURL(a.URL.String()), err),
 	}
 }
 

@@ -130,7 +130,7 @@ func (c *connection) deliverEvents(events []stream.Event) error {
 	c.out.feed.SetHasPosition(record.EventID != "" || !c.spec.Cursor.Extract.Empty() || c.spec.Emit == emitItems)
 	for _, e := range events {
 		if err := c.queueEvent(e); err != nil {
-			if _, ok := errors.AsType[*polling.Trouble](err); !ok {
+			if _, ok := errors.AsType[*pipeline.Failure](err); !ok {
 				return err
 			}
 			record.EventID = stream.UsableID(e.ID)
@@ -200,7 +200,7 @@ func (c *connection) identifyEvent(e stream.Event) string {
 	return id
 }
 
-// queueEvent queues the messages for an event. It returns a *polling.Trouble if the event ends the stream.
+// queueEvent queues the messages for an event. It returns a *pipeline.Failure if the event ends the stream.
 func (c *connection) queueEvent(e stream.Event) error {
 	feed := c.out.feed
 	feed.Observe("event", e.ID, e.Data)
@@ -210,7 +210,7 @@ func (c *connection) queueEvent(e stream.Event) error {
 	id := c.identifyEvent(e)
 	a := &polling.Answer{URL: c.pager.URL(), Status: http.StatusOK, Body: e.Data}
 	if c.spec.Control.MatchBody(relink.Answer{Event: e.Name}, e.Data) {
-		return &polling.Trouble{State: control.StateAuthFailed, Err: fmt.Errorf("the server sent an event%s; %w", quoteBody(e.Data), relink.ErrDeclared)}
+		return &pipeline.Failure{State: control.StateAuthFailed, Retry: pipeline.RetryAuth, Err: fmt.Errorf("the server sent an event%s; %w", quoteBody(e.Data), relink.ErrDeclared)}
 	}
 	if err := c.spec.checkCursor(a, e.Name, nil); err != nil {
 		return err
@@ -223,7 +223,7 @@ func (c *connection) queueEvent(e stream.Event) error {
 	p, value, err := c.parseEvent(a, e)
 	if refused := c.spec.evaluateError(p); refused != nil {
 		c.reportsError = true
-		return c.spec.wrapTrouble(a, refused)
+		return c.spec.newFailure(a, refused)
 	}
 	switch {
 	case err != nil:

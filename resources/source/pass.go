@@ -11,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
@@ -54,7 +55,7 @@ func (rc *reconciler) readList(began time.Time, mayRepeat bool) (list *pass, err
 	default: // or no poll would return to the first page
 		list.unread = fmt.Errorf("the %d pages up to page %d have no new entry; check pagination", pagesPerPoll, list.desired.Pages)
 	}
-	if failure, ok := errors.AsType[*polling.Trouble](err); ok && list.desired.Pages > 0 {
+	if failure, ok := errors.AsType[*pipeline.Failure](err); ok && list.desired.Pages > 0 {
 		if failure.State != control.StateThrottled {
 			list.failures++
 		}
@@ -89,7 +90,7 @@ func (rc *reconciler) readPage(list *pass, mayRepeat bool) (more bool, err error
 	}
 	if more, err = list.addPage(rc.spec, a, bodySum); err != nil {
 		list.pager.Token.Suspect(rc.ctx) // the body may say that the session has ended
-		return false, rc.newTrouble("poll "+httpx.RedactURL(rc.spec.URL), err)
+		return false, rc.newFailure("poll "+httpx.RedactURL(rc.spec.URL), err)
 	}
 	list.sum, list.validators, list.failures = sum, a.Validators, 0
 	return more, nil

@@ -15,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/notice"
 	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/polling"
 	"github.com/drm-cluster/drm/resources/internal/stream"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
@@ -78,7 +79,7 @@ func (rc *reconciler) poll(began time.Time) (polling.Outcome, error) {
 	case errors.Is(err, state.ErrFenced):
 		return polling.Outcome{}, err
 	case err != nil: // the next poll finds out which writes succeeded
-		return polling.Outcome{}, rc.newTrouble("apply the list", err)
+		return polling.Outcome{}, rc.newFailure("apply the list", err)
 	}
 	if !p.delaysRemoval && !slices.ContainsFunc(p.problems, func(p problem) bool { return errors.Is(p.err, errConflict) }) {
 		rc.reconciledAt = began
@@ -87,9 +88,9 @@ func (rc *reconciler) poll(began time.Time) (polling.Outcome, error) {
 	return rc.outcome, nil
 }
 
-// newTrouble wraps the error of an action as a retryable poll failure.
-func (rc *reconciler) newTrouble(action string, err error) error {
-	return &polling.Trouble{State: control.StateBackingOff, Asked: rc.outcome.Asked, Err: fmt.Errorf("%s: %w", action, err)}
+// newFailure wraps the error of an action as a retryable poll failure.
+func (rc *reconciler) newFailure(action string, err error) error {
+	return &pipeline.Failure{State: control.StateBackingOff, MinDelay: rc.outcome.Asked, Err: fmt.Errorf("%s: %w", action, err)}
 }
 
 // reconcile plans and applies the edits for a finished pass, and returns the plan with the problems that prevented

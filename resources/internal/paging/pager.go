@@ -47,12 +47,12 @@ type Page struct {
 	Next   any               // the result of pagination.next
 }
 
-// Begin returns a Pager at the first page. hidden gets what is computed from secrets. The error is a *polling.Trouble.
+// Begin returns a Pager at the first page. hidden gets what is computed from secrets. The error is a *pipeline.Failure.
 func (p *Plan) Begin(cursor string, began time.Time, hidden *secrets.Set) (pg *Pager, err error) {
 	pg = &Pager{plan: p, hidden: hidden, Number: 1, Cursor: cursor}
 	pg.first, err = pg.buildRequest(Env{Time: began, PollTime: began, Cursor: cursor, Page: 1})
 	if err != nil {
-		return nil, &polling.Trouble{State: control.StateBackingOff, Err: fmt.Errorf("poll: %w", err)}
+		return nil, &pipeline.Failure{State: control.StateBackingOff, Err: fmt.Errorf("poll: %w", err)}
 	}
 	if pg.current = pg.first; p.pageType != None {
 		pg.visited = map[uint64]int{pg.hashRequest(&pg.first): 1}

@@ -34,7 +34,7 @@ const (
 	RetryNever                  // not until the spec changes
 )
 
-// Failure describes why a request, a connection attempt or a connection ended, and how to retry.
+// Failure describes why a poll, a request, a connection attempt or a connection ended, and how to retry.
 type Failure struct {
 	State    string // the state to report during the delay
 	Retry    Retry
@@ -47,7 +47,9 @@ type Failure struct {
 	Uptime    time.Duration // how long the connection was open; 0 if it never was
 	// Renewed means that the rejected credentials have been replaced by different ones.
 	Renewed bool
-	Err     error
+	// Progressed means that a poll got further than the last one, so its backoff starts again.
+	Progressed bool
+	Err        error
 }
 
 // NewFailure returns a Failure in the state backing_off, with a formatted error.

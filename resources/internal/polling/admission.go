@@ -22,8 +22,8 @@ import (
 const maxContinuousInterval = time.Second
 
 // admit waits until there is memory for the response, and connect_limit, host_limit and the server admit the request.
-// It sets x.releaseHost. The caller must call run, and disconnect when the request has ended. The error is a *Trouble,
-// or the cause of ctx.
+// It sets x.releaseHost. The caller must call run, and disconnect when the request has ended. The error is a
+// *pipeline.Failure, or the cause of ctx.
 func (x *exchange) admit(ctx context.Context) (disconnect func(), err error) {
 	if x.stream.Memory != nil {
 		if err := x.stream.Memory.AwaitRoom(ctx, x.showWait); err != nil {
@@ -40,10 +40,10 @@ func (x *exchange) admit(ctx context.Context) (disconnect func(), err error) {
 	}
 	x.releaseHost()
 	if f.Result == metrics.ConnectThrottled || fence.Ended(ctx) { // no attempt was due
-		return nil, toTrouble(f)
+		return nil, f
 	}
 	x.result = metrics.PollFailed
-	return nil, x.countFailure(0, toTrouble(f))
+	return nil, x.countFailure(0, f)
 }
 
 func (x *exchange) showWait(reason error) {

@@ -36,8 +36,8 @@ type exchange struct {
 	cleanups []func()  // called after the request is canceled
 }
 
-// run sends the request, reads the response to its end, and records metrics. The error is a *Trouble or an error of
-// Question.Events.
+// run sends the request, reads the response to its end, and records metrics. The error is a *pipeline.Failure or an
+// error of Question.Events.
 func (x *exchange) run(ctx context.Context) error {
 	timeout, startedAt := limit.WithTimeout(x.connector.Bind(ctx), time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout)), time.Now()
 	defer func() {
@@ -57,9 +57,9 @@ func (x *exchange) run(ctx context.Context) error {
 	timeout.Stop()
 	x.timedOut = fence.Ended(timeout)
 	if err != nil {
-		failure, ok := errors.AsType[*Trouble](err)
+		failure, ok := errors.AsType[*pipeline.Failure](err)
 		if !ok {
-			failure = toTrouble(pipeline.ClassifyError(explainInterruption(timeout, err)))
+			failure = pipeline.ClassifyError(explainInterruption(timeout, err))
 		}
 		return x.countFailure(time.Since(startedAt), failure)
 	}
@@ -81,10 +81,10 @@ func (x *exchange) run(ctx context.Context) error {
 }
 
 // countFailure records a failed request in the metrics, and returns failure.
-func (x *exchange) countFailure(took time.Duration, failure *Trouble) error {
+func (x *exchange) countFailure(took time.Duration, failure *pipeline.Failure) error {
 	x.env.Meter.Poll(x.claim.Key.Kind, x.result, took)
 	if x.isStreaming() {
-		x.env.Meter.Connect(x.claim.Key.Kind, failure.classify().Result)
+		x.env.Meter.Connect(x.claim.Key.Kind, failure.Result)
 	}
 	return failure
 }
@@ -120,12 +120,13 @@ func (x *exchange) doRequest(ctx context.Context) error {
 	case notModified && x.Validators != Validators{}:
 		x.answer.Unchanged = true
 	case notModified || !specs.HasStatus(x.spec.SuccessStatus, resp.Status):
-		failure := x.rejectStatus(x.answer, resp.Bare, readErrorBody(resp))
-		x.connector.RecordResponse(x.server, failure.classify())
+		x.answer.Body = readErrorBody(resp)
+		failure := x.rejectStatus(resp.Bare)
+		x.connector.RecordResponse(x.server, failure)
 		return failure
 	case resp.Status == http.StatusNoContent && x.isStreaming():
-		failure := newTrouble("open the stream of %s: the server responded 204 No Content, which asks clients not to reconnect", x.spec.Secrets.RedactURL(x.URL))
-		failure.Asked = max(x.answer.Asked, time.Duration(x.spec.Interval))
+		failure := pipeline.NewFailure(pipeline.RetryBackoff, "open the stream of %s: the server responded 204 No Content, which asks clients not to reconnect", x.spec.Secrets.RedactURL(x.URL))
+		failure.MinDelay = max(x.answer.Asked, time.Duration(x.spec.Interval))
 		return failure
 	}
 	if x.connector.RecordResponse(x.server, nil); x.answer.Unchanged {
@@ -137,9 +138,22 @@ func (x *exchange) doRequest(ctx context.Context) error {
 		return fmt.Errorf("read the response of %s: %w", x.spec.Secrets.RedactURL(x.URL), explainInterruption(ctx, err))
 	}
 	if a := x.answer; !a.Streamed && !resp.Bare && x.rules.MatchResponse(a.Status, a.Header, a.Body) {
-		return x.rejectStatus(a, false, a.Body)
+		return x.rejectStatus(false)
 	}
 	return nil
+}
+
+// rejectStatus returns the failure for x.answer, which has an unexpected status or matches a rule of control. bare means
+// that the request was redirected to another origin and carried no credentials.
+func (x *exchange) rejectStatus(bare bool) *pipeline.Failure {
+	a := x.answer
+	f := pipeline.ClassifyResponse("poll "+x.spec.Secrets.RedactURL(a.URL.String()), pipeline.Response{
+		Status: a.Status, Header: a.Header, Body: a.Body, Asked: a.Asked, Anonymous: bare, HasLogin: x.spec.Auth.NeedsToken(), Rules: x.rules,
+	})
+	if a.Status == http.StatusNotModified {
+		f.Err = fmt.Errorf("%w, although the request was not conditional", f.Err)
+	}
+	return f
 }
 
 // fetch sends the request. It asks for server-sent events only if the last response had them, or if the server responds
@@ -158,7 +172,7 @@ func (x *exchange) fetch(ctx context.Context) (*httpclient.Response, error) {
 	}
 	if x.Prepare != nil {
 		if err := x.Prepare(&r); err != nil {
-			return nil, newTrouble("poll: %w", err)
+			return nil, pipeline.NewFailure(pipeline.RetryBackoff, "poll: %w", err)
 		}
 	}
 	if len(r.Body) > 0 && json.Valid(r.Body) {

@@ -87,7 +87,7 @@ func NewLoop(ctx context.Context, env *kindenv.Env, spec *Spec, c cluster.Claim,
 }
 
 // Run calls poll on schedule. It returns the cause when the context ends, or the first error of poll that is not a
-// *Trouble. Each poll runs on a temporary goroutine, so that idle loops keep small stacks.
+// *pipeline.Failure. Each poll runs on a temporary goroutine, so that idle loops keep small stacks.
 func (l *Loop) Run(poll func(began time.Time) (Outcome, error)) error {
 	defer l.closeStream()
 	defer l.describeHostLimit().Join(l.env.Budgets)()
@@ -108,14 +108,14 @@ func (l *Loop) Run(poll func(began time.Time) (Outcome, error)) error {
 	}
 }
 
-// Poll calls poll once, reports the resulting condition, and schedules the next poll. A *Trouble is reported and
-// retried. Any other error is returned and ends the run.
+// Poll calls poll once, reports the resulting condition, and schedules the next poll. A *pipeline.Failure is reported
+// and retried. Any other error is returned and ends the run.
 func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 	began := time.Now()
 	l.queueTime, l.serverTime, l.connector.PausedFor = 0, 0, 0
 	o, err := poll(began)
 	now := time.Now()
-	failure, failed := errors.AsType[*Trouble](err)
+	failure, failed := errors.AsType[*pipeline.Failure](err)
 	l.triggers.notBefore = began.Add(max(time.Duration(l.spec.MinInterval), o.Asked))
 	switch {
 	case l.ctx.Err() != nil:
@@ -129,8 +129,8 @@ func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 		if failure.Progressed {
 			l.schedule.failures = 0
 		}
-		l.nextPollAt = l.schedule.afterFailure(now, failure.Asked)
-		if failure.Asked > 0 || failure.State == control.StateThrottled {
+		l.nextPollAt = l.schedule.afterFailure(now, failure.MinDelay)
+		if failure.MinDelay > 0 || failure.State == control.StateThrottled {
 			l.triggers.notBefore = l.nextPollAt
 		}
 		limit.FindProcessor(l.ctx).Run(l.ctx, func() {

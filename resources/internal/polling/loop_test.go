@@ -28,7 +28,7 @@ func runPolls(t *testing.T, fields string, n int, poll func() error) (began []ti
 	err := newLoop(ctx, kindenv.New(kindenv.Offline()), decodeSpec(t, "https://api.example.com:443/", fields), claim("a")).Run(func(at time.Time) (Outcome, error) {
 		if err := poll(); err != nil {
 			failed++
-			return Outcome{}, newTrouble("%w", err)
+			return Outcome{}, pipeline.NewFailure(pipeline.RetryBackoff, "%w", err)
 		}
 		if began = append(began, at.Sub(start)); len(began) == n {
 			cancel()

@@ -2,14 +2,18 @@ package polling
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/metrics/rates"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/stream"
 )
 
@@ -37,7 +41,7 @@ func parseValidators(h http.Header) Validators {
 	return Validators{ETag: kept("ETag"), LastModified: kept("Last-Modified")}
 }
 
-// Answer is a response whose status is in success_status, or a 304 to a conditional request.
+// Answer is the response to a request of Ask.
 type Answer struct {
 	URL        *url.URL // the final URL, after redirects
 	Status     int
@@ -65,7 +69,8 @@ type Question struct {
 	Prepare func(*httpclient.Request) error
 }
 
-// Ask makes a request when the limits admit it. Its error is a *Trouble, an error of q.Events, or the cause of ctx.
+// Ask makes a request when the limits admit it. Its error is a *pipeline.Failure, an error of q.Events, or the cause of
+// ctx. If the failure is a rejected response, Ask also returns that response.
 func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
 	x := &exchange{Loop: l, Question: q, server: httpx.HostOf(q.URL), releaseHost: func() {}}
 	disconnect, err := x.admit(ctx)
@@ -79,9 +84,16 @@ func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
 	if cause := fence.Cause(ctx); cause != nil {
 		return nil, cause
 	}
-	if err != nil {
-		l.env.Meter.Rates.Count(l.claim.Key, rates.Errors, 1)
-		return nil, err
+	if err == nil {
+		return x.answer, nil
 	}
-	return x.answer, nil
+	l.env.Meter.Rates.Count(l.claim.Key, rates.Errors, 1)
+	f, failed := errors.AsType[*pipeline.Failure](err)
+	if failed && f.Result == metrics.ConnectThrottled && (f.MinDelay > 0 || httpx.TooMany(f.Status)) {
+		f.State = control.StateThrottled // unlike a connection, a poll has a state for a requested delay
+	}
+	if failed && f.Status != 0 {
+		return x.answer, err
+	}
+	return nil, err
 }

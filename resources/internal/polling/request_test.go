@@ -19,6 +19,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/testing/long"
 	"github.com/drm-cluster/drm/resources/internal/fence"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // Validators are sent back unchanged, even weak, unquoted or implausible ones, unless they are too long. A 304 means
@@ -216,8 +217,8 @@ func TestRefused(t *testing.T) {
 		})
 		p, results := open(t, s.URL, `, "success_status": ["200", "304"]`)
 		_, err := p.Ask(t.Context(), Question{URL: s.URL})
-		var why *Trouble
-		if !errors.As(err, &why) || why.State != test.state || why.Asked != test.asked || results()["http_poll "+test.count] != 1 {
+		var why *pipeline.Failure
+		if !errors.As(err, &why) || why.State != test.state || why.MinDelay != test.asked || results()["http_poll "+test.count] != 1 {
 			t.Errorf("%d %v: %+v, counted %v", test.status, test.header, why, results())
 		}
 	}

@@ -37,18 +37,17 @@ func (l *Loop) readStream(q Question, body io.Reader, abort func()) error {
 	if errors.Is(err, stream.ErrClosed) {
 		return nil
 	}
-	failure := newTrouble("read the stream of %s: %w", l.spec.Secrets.RedactURL(q.URL), err)
+	failure := pipeline.NewFailure(pipeline.RetryBackoff, "read the stream of %s: %w", l.spec.Secrets.RedactURL(q.URL), err)
 	if errors.Is(err, stream.ErrSilent) {
 		failure.State = control.StateSilent
 	}
 	return failure
 }
 
-// scheduleReconnect reports why a stream is not open, and sets the time of the next attempt. failure is nil if the
+// scheduleReconnect reports why a stream is not open, and sets the time of the next attempt. f is nil if the
 // server closed the stream.
-func (l *Loop) scheduleReconnect(failure *Trouble) {
-	failure = cmp.Or(failure, newTrouble("%w", stream.ErrClosed))
-	f := &pipeline.Failure{State: failure.State, Retry: failure.classify().Retry, MinDelay: failure.Asked, Err: failure}
+func (l *Loop) scheduleReconnect(f *pipeline.Failure) {
+	f = cmp.Or(f, pipeline.NewFailure(pipeline.RetryBackoff, "%w", stream.ErrClosed))
 	l.stream.DescribeEnd(f, time.Duration(l.spec.RetryAfterMax))
 	c := l.connector.ScheduleRetry("connection lost", f)
 	l.nextPollAt, c.Err = c.NextTry, l.secrets.HideError(c.Err)

@@ -15,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources/internal/kindenv"
+	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
 // askStore is a state.Store whose watch shows what the test sends.
@@ -57,8 +58,8 @@ func TestTriggers(t *testing.T) {
 	}{
 		"idle":          {triggers: []float64{10, 20}, want: "[10s 20s]"},
 		"during a poll": {triggers: []float64{10, 10.2, 10.4, 10.6}, want: "[10s 13s]"},
-		"after a 500":   {triggers: []float64{10}, first: newTrouble("500"), want: "[10s 13s]"},
-		"after a 429":   {triggers: []float64{10}, first: &Trouble{State: control.StateThrottled, Err: errors.New("429")}, want: "[]"},
+		"after a 500":   {triggers: []float64{10}, first: pipeline.NewFailure(pipeline.RetryBackoff, "500"), want: "[10s 13s]"},
+		"after a 429":   {triggers: []float64{10}, first: &pipeline.Failure{State: control.StateThrottled, Err: errors.New("429")}, want: "[]"},
 		"poll interval": {triggers: []float64{10}, asked: time.Minute, want: "[1m0s]"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
