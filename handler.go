@@ -11,7 +11,6 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/node/crash"
@@ -165,7 +164,7 @@ func (r *runner) callHandler(ctx context.Context, c cluster.Claim) error {
 	resource := &Resource{
 		Kind: c.Key.Kind, ID: c.Key.ID, Epoch: c.Epoch, Spec: c.Spec,
 		node: r.node, claim: c, run: ctx, held: c.Held, runState: r.node.Book().Page(c), stateLock: make(chan struct{}, 1),
-		pacer: limit.NewPacer(ctx), health: stall.TrackHealth(ctx),
+		pacer: limit.NewPacer(ctx), health: c.Guard.TrackHealth(),
 	}
 	defer resource.runState.Close()
 	defer r.node.Reporter().Set(c.Key, c.Epoch, "")

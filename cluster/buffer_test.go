@@ -41,7 +41,7 @@ func (r *bufferingRunner) Run(ctx context.Context, c cluster.Claim) error {
 	if !strings.Contains(string(c.Spec), "sink") {
 		return r.stallingRunner.Run(ctx, c)
 	}
-	guard := stall.FindGuard(ctx)
+	guard := c.Guard
 	guard.SetJudge(func() stall.Verdict { return stall.Stay })
 	if guard.TakeLeftover() != nil {
 		r.record("taken on %s", c.Node)

@@ -34,7 +34,7 @@ func TestOnlyALongFlushIsAnnounced(t *testing.T) {
 type losingRunner struct{ bufferingRunner }
 
 func (r *losingRunner) Run(ctx context.Context, c cluster.Claim) error {
-	guard := stall.FindGuard(ctx)
+	guard := c.Guard
 	guard.SetJudge(func() stall.Verdict { return stall.Stay })
 	guard.TakeLeftover()
 	if lost := guard.TakeLost(); lost > 0 {

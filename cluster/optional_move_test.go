@@ -22,7 +22,7 @@ type guardedRunner struct {
 
 func (r *guardedRunner) Run(ctx context.Context, c cluster.Claim) error {
 	var spec struct{ Guarded bool }
-	guard, asked := stall.FindGuard(ctx), 0
+	guard, asked := c.Guard, 0
 	if json.Unmarshal(c.Spec, &spec) == nil && spec.Guarded {
 		guard.SetJudge(func() stall.Verdict { asked++; return r.judge(asked) })
 	}

@@ -60,6 +60,9 @@ type Claim struct {
 	Past *Condition
 	// Report sets the resource's current condition. It may be called at any time from any goroutine and doesn't block.
 	Report func(Condition)
+	// Guard lets the run refuse an optional move, and has the terms of its stop. It is nil in a Claim that no Loop has
+	// made, such as that of a sample.
+	Guard *stall.Guard
 }
 
 // Condition is the state of a held resource, as reported by its runner.
@@ -186,9 +189,6 @@ func (c *heldContext) Value(key any) any {
 	if key == (fenceKey{}) {
 		return &c.run.held
 	}
-	if key == (stall.GuardKey{}) {
-		return &c.run.guard
-	}
 	if value := c.Context.Value(key); value != nil || c.run.term.values == nil {
 		return value
 	}
@@ -220,7 +220,7 @@ func (l *Loop) startRun(h *hold, now Instant) {
 	r := &run{hold: h, spec: h.spec, epoch: h.epoch, term: l.term, lease: h.lease, startedAt: now}
 	held, cancelHeld := context.WithCancelCause(h.lease.ctx)
 	within, cancel := context.WithCancelCause(h.lease.ctx) // a sibling of held, not a child, which would cost 0.3 KB more
-	r.guard.IsRetry, r.guard.Leaving, h.retried = h.retried, l.term.leaving, false
+	r.guard.Retried, r.guard.Leaving, h.retried = h.retried, l.term.leaving, false
 	r.ctx, r.cancel, r.held, r.cancelHeld = heldContext{within, r}, cancel, heldContext{held, r}, cancelHeld
 	r.err = errGoexit // replaced when the runner returns
 	h.run = r
@@ -228,7 +228,7 @@ func (l *Loop) startRun(h *hold, now Instant) {
 	h.lease.runners.Add(1)
 	runner := l.cfg.Runners[h.key.Kind]
 	claim := Claim{
-		Key: h.key, Spec: h.spec, SpecRev: h.specRev, Epoch: h.epoch, Node: l.cfg.Self.ID, Held: &r.held,
+		Key: h.key, Spec: h.spec, SpecRev: h.specRev, Epoch: h.epoch, Node: l.cfg.Self.ID, Held: &r.held, Guard: &r.guard,
 		Change: h.nextRunChange(), LastRun: h.lastRun(now), Past: h.retry.lastCondition, Report: r.reporter(runner),
 	}
 	if h.complete != nil {

@@ -3,6 +3,7 @@ package drmtest_test
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -10,8 +11,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/drmtest"
-	"github.com/drm-cluster/drm/internal/base/stall"
+	"github.com/drm-cluster/drm/internal/node"
 )
 
 func mustSucceed(t *testing.T, err error) {
@@ -211,24 +213,29 @@ func TestSavedBytesRoundTrip(t *testing.T) {
 	})
 }
 
+// leavingRunner receives, at the end of each run, whether the node is leaving.
+type leavingRunner chan bool
+
+func (leavingRunner) Check(json.RawMessage) error { return nil }
+
+func (r leavingRunner) Run(ctx context.Context, c cluster.Claim) error {
+	<-ctx.Done()
+	r <- c.Guard.IsLeaving()
+	return nil
+}
+
 // Background refreshes of tokens rely on this signal.
 func TestRunsLearnOfADrain(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
-		draining := make(chan bool, 2)
-		node := c.Start("a", func(n *drm.Node) {
-			n.HandleFunc("job", func(ctx context.Context, _ *drm.Resource) error {
-				<-ctx.Done()
-				draining <- stall.IsLeaving(ctx)
-				return nil
-			})
-		})
+		draining := make(leavingRunner, 2)
+		a := c.Start("a", func(n *drm.Node) { (*node.Node)(n).Handle("job", draining) })
 		for _, id := range []string{"removed", "drained"} {
 			c.Put("job", id, `{}`)
 			c.Await("job", id)
 		}
 		c.Remove("job", "removed")
 		atRemoval := <-draining
-		node.Drain()
+		a.Drain()
 		if atDrain := <-draining; atRemoval || !atDrain {
 			t.Errorf("IsLeaving is %v at a removal and %v at a drain, want false and true", atRemoval, atDrain)
 		}

@@ -6,17 +6,28 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/control"
 )
 
 // DeferStart makes each run of a registered kind count as starting, and its gap continue, until the run first reports a
 // condition. drm work uses it, because a process waits for its turn to start. Call it before Run.
-func (n *Node) DeferStart(kind string) { n.runners[kind] = &deferredRunner{n.runners[kind], n} }
+func (n *Node) DeferStart(kind string) {
+	n.runners[kind] = &deferredRunner{Runner: n.runners[kind], node: n}
+}
+
+// TrackHealth returns a new Health, by which the node judges the current run of key in place of its reports. The kind
+// was passed to DeferStart. The handler of drm work calls it, because a drm.Resource doesn't show its Guard.
+func (n *Node) TrackHealth(key cluster.Key) *stall.Health {
+	guard, _ := n.runners[key.Kind].(*deferredRunner).guards.Load(key.ID)
+	return guard.(*stall.Guard).TrackHealth()
+}
 
 // deferredRunner is the runner of a kind that was passed to DeferStart.
 type deferredRunner struct {
 	cluster.Runner
-	node *Node
+	node   *Node
+	guards sync.Map // the *stall.Guard of each run, by the ID of its resource
 }
 
 // Opens implements cluster.Opener.
@@ -24,6 +35,8 @@ func (*deferredRunner) Opens(state string) bool { return state != control.StateS
 
 // Run implements cluster.Runner.
 func (r *deferredRunner) Run(ctx context.Context, c cluster.Claim) error {
+	r.guards.Store(c.Key.ID, c.Guard)
+	defer r.guards.CompareAndDelete(c.Key.ID, c.Guard)
 	starting, report := cluster.Condition{State: control.StateStarting}, c.Report
 	followsGap := c.Change == cluster.ChangeTakeover || c.Change == cluster.ChangeHandOff
 	if followsGap {

@@ -30,7 +30,7 @@ func newOpenConn(ctx context.Context, t *testing.T) (*fencedConn, net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := newFencedConn(ctx, t.Context(), conn, 0, false)
+	l := newFencedConn(ctx, t.Context(), nil, conn, 0, false)
 	t.Cleanup(l.release)
 	other, err := listener.Accept()
 	if err != nil {

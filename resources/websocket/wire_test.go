@@ -45,7 +45,7 @@ func TestPausesBetweenAndWithinMessages(t *testing.T) {
 func TestReadingAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, server := newMemoryConns(t)
-		c := &wireConn{fencedConn: newFencedConn(t.Context(), t.Context(), conn, 0, false), socket: conn, feed: &pipeline.Feed{}, getDeadline: func(time.Time) time.Time { return time.Time{} }}
+		c := &wireConn{fencedConn: newFencedConn(t.Context(), t.Context(), nil, conn, 0, false), socket: conn, feed: &pipeline.Feed{}, getDeadline: func(time.Time) time.Time { return time.Time{} }}
 		defer c.release()
 		opened := time.Now()
 		c.watermark = pipeline.NewWatermark(opened)
@@ -76,7 +76,7 @@ func TestOverloadExtendsTheReadDeadline(t *testing.T) {
 		conn, server := newMemoryConns(t)
 		began := time.Now()
 		ctx := limit.NewCPU(func() uint64 { return uint64(time.Since(began)) }).Bind(t.Context())
-		c := &wireConn{fencedConn: newFencedConn(ctx, ctx, conn, 0, false), socket: conn, feed: &pipeline.Feed{}, getDeadline: func(began time.Time) time.Time { return began.Add(time.Second) }}
+		c := &wireConn{fencedConn: newFencedConn(ctx, ctx, nil, conn, 0, false), socket: conn, feed: &pipeline.Feed{}, getDeadline: func(began time.Time) time.Time { return began.Add(time.Second) }}
 		defer c.release()
 		defer time.AfterFunc(30*time.Second, func() { _, _ = io.WriteString(server, "x") }).Stop()
 		if _, err := c.Read(make([]byte, 2)); err != nil {

@@ -1,7 +1,6 @@
 package stall
 
 import (
-	"context"
 	"sync"
 	"time"
 )
@@ -61,10 +60,10 @@ type Assessment struct {
 	FailingFor time.Duration
 }
 
-// TrackHealth returns a new Health, by which the node judges the run of ctx from now on.
-func TrackHealth(ctx context.Context) *Health {
+// TrackHealth returns a new Health, by which the node judges the run from now on. g may be nil.
+func (g *Guard) TrackHealth() *Health {
 	h := &Health{since: time.Now()}
-	if g := FindGuard(ctx); g != nil {
+	if g != nil {
 		g.health.Store(h)
 	}
 	return h

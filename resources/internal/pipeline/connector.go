@@ -36,13 +36,15 @@ type Connector struct {
 	Secrets  *secrets.Set // identifies the account; nil for none
 	// PausedFor adds up the time that Admit has waited for a paused host. The caller may reset it.
 	PausedFor time.Duration
+	// IsRetry means that an operator's retry has caused the run, so its first attempt ends the server's cooldowns.
+	IsRetry bool
 
-	turn        *limit.Turn // of the attempt in progress, or nil
 	history     limit.History
-	lastErr     error // of the last attempt that was made, if that is known
-	retriedAuth bool  // the last attempt followed a renewal of the credentials
-	hasTried    bool  // Admit was called
-	wasServed   bool  // an attempt has succeeded, and none was throttled since
+	turn        *limit.Turn // of the attempt in progress, or nil
+	lastErr     error       // of the last attempt that was made, if that is known
+	retriedAuth bool        // the last attempt followed a renewal of the credentials
+	hasTried    bool        // Admit was called
+	wasServed   bool        // an attempt has succeeded, and none was throttled since
 }
 
 // NewConnector returns the Connector for the feed's own connection. past is Claim.Past, whose backoff it continues.
@@ -51,7 +53,10 @@ func (f *Feed) NewConnector(servers *limit.Servers, r *pacing.Reconnect, past *c
 	if past != nil {
 		failures = past.Attempts
 	}
-	return Connector{Env: f.env, Servers: servers, Key: f.key, Reporter: f, Gauge: &f.Gauge, Backoff: r.Pauses(failures), Secrets: f.Tokens.Secrets}
+	return Connector{
+		Env: f.env, Servers: servers, Key: f.key, Reporter: f, Gauge: &f.Gauge, Backoff: r.Pauses(failures), Secrets: f.Tokens.Secrets,
+		IsRetry: f.Guard().IsRetry(),
+	}
 }
 
 // Run calls connect again and again, with the delay that each Failure asks for. connect makes one attempt, and returns
@@ -123,9 +128,11 @@ func (c *Connector) Admit(ctx context.Context, a Attempt) (release func(), _ *Fa
 	var cpu *limit.CPU // holds back only the first attempt of a run
 	if !c.hasTried {
 		cpu = limit.FindCPU(ctx)
+		if c.IsRetry {
+			c.Env.Budgets.Cooldowns.End(a.Server, c.Secrets.HashCredentials())
+		}
 	}
-	c.applyRetry(ctx, a.Server)
-	a.Show, a.History = c.showTrying, &c.history
+	a.Show, a.History, c.hasTried = c.showTrying, &c.history, true
 	f, isPaused := c.checkCooldown(a.Server)
 	for f == nil {
 		var isProbe bool

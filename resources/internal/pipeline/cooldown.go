@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/metrics"
@@ -30,14 +29,6 @@ func (c *Connector) RecordResponse(server string, f *Failure) {
 		c.wasServed = false
 		cooldowns.Begin(server, c.Secrets.HashCredentials(), f.MinDelay)
 	}
-}
-
-// applyRetry ends the cooldowns that would hold up the first attempt of a run that an operator's retry has caused.
-func (c *Connector) applyRetry(ctx context.Context, server string) {
-	if !c.hasTried && stall.IsRetry(ctx) {
-		c.Env.Budgets.Cooldowns.End(server, c.Secrets.HashCredentials())
-	}
-	c.hasTried = true
 }
 
 // checkCooldown returns a Failure while server has asked this account to wait, and reports whether it is paused for

@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/specs/secrets"
 	"github.com/drm-cluster/drm/resources/internal/kindenv"
 )
@@ -18,6 +17,7 @@ import (
 type quotaServer struct {
 	Reporter
 	env             *kindenv.Env
+	isRetry         bool
 	isFull          atomic.Bool
 	requests, waits atomic.Int64 // waits that have shown a reason
 }
@@ -38,7 +38,7 @@ func (s *quotaServer) ShowTrying(_ string, reason error) {
 func (s *quotaServer) start(ctx context.Context, accounts ...int) int64 {
 	before := s.requests.Load()
 	for _, account := range accounts {
-		c := &Connector{Env: s.env, Servers: &s.env.PollServers, Reporter: s, Secrets: secrets.NewSet(fmt.Appendf(nil, `{"auth": {"token": "%d"}}`, account))}
+		c := &Connector{Env: s.env, Servers: &s.env.PollServers, Reporter: s, IsRetry: s.isRetry, Secrets: secrets.NewSet(fmt.Appendf(nil, `{"auth": {"token": "%d"}}`, account))}
 		go func() {
 			_, f := c.Admit(ctx, Attempt{Server: "host"})
 			if f != nil {
@@ -71,7 +71,7 @@ func TestRefusalPausesItsAccount(t *testing.T) {
 			s.isFull.Store(false)
 			expectRequests(t, "another account", 1, s.start(ctx, 0))
 		}
-		expectRequests(t, "drm retry, and then the same account", 2, s.start(markRetry(ctx), 1)+s.start(ctx, 1, 2))
+		expectRequests(t, "drm retry, and then the same account", 2, s.startRetried(ctx, 1)+s.start(ctx, 1, 2))
 		time.Sleep(time.Hour)
 		s.isFull.Store(true)
 		expectRequests(t, "accounts that are refused again, and then another", 5, s.start(ctx, 2, 3, 4, 5, 0))
@@ -94,7 +94,7 @@ func TestRefusalsInARowPauseTheHost(t *testing.T) {
 			}
 			if s.isFull.Store(false); isRetried {
 				s.requests.Add(-1)
-				s.start(markRetry(t.Context()), 0)
+				s.startRetried(t.Context(), 0)
 			} else {
 				time.Sleep(30 * time.Second)
 			}
@@ -103,7 +103,9 @@ func TestRefusalsInARowPauseTheHost(t *testing.T) {
 	}
 }
 
-// markRetry returns the context of a run that an operator's retry has caused.
-func markRetry(ctx context.Context) context.Context {
-	return context.WithValue(ctx, stall.GuardKey{}, &stall.Guard{IsRetry: true})
+// startRetried is start for a run that an operator's retry has caused.
+func (s *quotaServer) startRetried(ctx context.Context, account int) int64 {
+	s.isRetry = true
+	defer func() { s.isRetry = false }()
+	return s.start(ctx, account)
 }

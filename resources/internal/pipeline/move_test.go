@@ -95,11 +95,11 @@ func (f *movingFeed) open(t *testing.T, config Config, to string, state sinkStat
 			return receipts
 		},
 	})
-	held, loseClaim := context.WithCancel(context.WithValue(t.Context(), stall.GuardKey{}, &f.guard))
+	held, loseClaim := context.WithCancel(t.Context())
 	f.loseClaim = loseClaim
 	ctx, cancel := context.WithCancel(held)
 	report := func(c cluster.Condition) { f.condition.Store(&c) }
-	f.Feed = Open(ctx, env, cluster.Claim{Key: cluster.Key{Kind: "test", ID: "a"}, Held: held, Report: report}, config)
+	f.Feed = Open(ctx, env, cluster.Claim{Key: cluster.Key{Kind: "test", ID: "a"}, Held: held, Report: report, Guard: &f.guard}, config)
 	f.Show(cluster.Condition{State: control.StateConnected})
 	f.stop = sync.OnceFunc(func() {
 		cancel()

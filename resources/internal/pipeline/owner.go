@@ -8,7 +8,6 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/sink"
@@ -67,7 +66,7 @@ func (o *owner) Discarded(n int) {
 		o.discarded.Add(int32(n))
 	} else {
 		(*Feed)(o).ShowDiscardedAsLost(n)
-		stall.FindGuard(o.ctx).AddLost(n)
+		o.buffer.Guard.AddLost(n)
 	}
 }
 

@@ -30,7 +30,7 @@ func (f *Feed) CloseBuffer(completeUntil *time.Time) {
 	if f.config.FindPlace != nil {
 		kept.place = f.config.FindPlace(f.limitToFailure(f.Position()))
 	}
-	stall.FindGuard(f.ctx).PutLeftover(&stall.Leftover{Messages: kept, Count: left.Count(), Discard: func() {
+	f.Guard().PutLeftover(&stall.Leftover{Messages: kept, Count: left.Count(), Discard: func() {
 		f.env.Meter.Drop(f.key.Kind, metrics.DropStopped, left.Count())
 		f.Log(slog.LevelWarn, "messages lost", "count", left.Count(), "err", errStopped)
 	}})
@@ -38,11 +38,10 @@ func (f *Feed) CloseBuffer(completeUntil *time.Time) {
 
 // restoreLeftover shows the messages that the last run's stop has lost, and queues those that it has left to this run.
 func (f *Feed) restoreLeftover() {
-	guard := stall.FindGuard(f.ctx)
-	if lost := guard.TakeLost(); lost > 0 {
+	if lost := f.Guard().TakeLost(); lost > 0 {
 		f.status.addTrouble(lost, errStopped) // the last run has logged and counted them
 	}
-	left := guard.TakeLeftover()
+	left := f.Guard().TakeLeftover()
 	if left == nil {
 		return
 	}
@@ -82,7 +81,7 @@ func (f *Feed) awaitGrace(extended context.Context, end func()) {
 	}
 	position := f.Position()
 	limit.CallAfter(extended, timeouts.SinkFlush.Duration(), func() {
-		stop := stall.FindGuard(extended).FindStop()
+		stop := f.Guard().FindStop()
 		if stop.MayFlush() && extended.Err() == nil && (stop.IsOptional || f.Position() > position) {
 			f.awaitGrace(extended, end)
 		} else {
@@ -90,6 +89,9 @@ func (f *Feed) awaitGrace(extended context.Context, end func()) {
 		}
 	})
 }
+
+// Guard returns Claim.Guard.
+func (f *Feed) Guard() *stall.Guard { return f.buffer.Guard }
 
 // DeliveryContext returns a context that ends when the feed may send nothing more.
 func (f *Feed) DeliveryContext() context.Context { return f.deliveryCtx }

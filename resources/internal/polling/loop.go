@@ -64,7 +64,8 @@ func NewLoop(ctx context.Context, env *kindenv.Env, spec *Spec, c cluster.Claim,
 	}
 	env.Clients.ShareToken(cache, l.poster)
 	l.connector = pipeline.Connector{
-		Env: env, Servers: &env.PollServers, Key: c.Key, Reporter: (*reporter)(l), Backoff: events.Reconnect.Pauses(l.schedule.failures), Secrets: cache.Secrets,
+		Env: env, Servers: &env.PollServers, Key: c.Key, Reporter: (*reporter)(l), Backoff: events.Reconnect.Pauses(l.schedule.failures),
+		Secrets: cache.Secrets, IsRetry: c.Guard.IsRetry(),
 	}
 	if events.Gauge == nil {
 		events.Gauge = pipeline.NewGauge(&env.Meter, c.Key.Kind)

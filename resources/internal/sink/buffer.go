@@ -79,8 +79,9 @@ type Owner interface {
 // Messages get their sequence numbers on delivery. Dropped messages and gaps consume numbers too, so a receiver can
 // detect a loss. A gap has the last of the numbers that it stands for.
 type Buffer struct {
-	Sink  Sink        // the destination; valid until Close
-	spec  *BufferSpec // nil: there is no limit, and only Flush starts a delivery
+	Sink  Sink         // the destination; valid until Close
+	Guard *stall.Guard // of the run; may be nil
+	spec  *BufferSpec  // nil: there is no limit, and only Flush starts a delivery
 	owner Owner
 	held  context.Context // ends with the claim; nothing may be sent afterwards
 
@@ -140,11 +141,11 @@ var errClosed = errors.New("the run has ended")
 //
 // spec is nil for a resource whose source can wait. Its Push never blocks, and it calls Flush after each batch.
 func (b *Buffer) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, cache *tokens.Cache, owner Owner) {
-	b.spec, b.owner, b.held = spec, owner, c.Held
+	b.spec, b.owner, b.held, b.Guard = spec, owner, c.Held, c.Guard
 	b.inheritError(c.Past)
 	b.Sink = set.Open(to, cache, b.recordAttempt)
-	if guard := stall.FindGuard(b.held); guard != nil {
-		guard.SetJudge(b.judgeMove)
+	if b.Guard != nil {
+		b.Guard.SetJudge(b.judgeMove)
 	}
 }
 

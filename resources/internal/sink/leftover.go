@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/times"
 )
 
@@ -23,7 +22,7 @@ func (l *Leftover) Count() int { return countData(l.Messages) }
 // The caller holds b.mu.
 func (b *Buffer) keepsQueue() bool {
 	backlog := b.owner.DescribeBacklog()
-	return stall.FindGuard(b.held).FindStop().KeepsBuffer && !backlog.Replayable && !backlog.CanWait
+	return b.Guard.FindStop().KeepsBuffer && !backlog.Replayable && !backlog.CanWait
 }
 
 // endUndelivered keeps or drops everything that the sink has not accepted, and marks the Buffer closed. It is called

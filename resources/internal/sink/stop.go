@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/base/times"
 )
@@ -75,8 +74,7 @@ func (b *Buffer) Close(completeUntil *time.Time) *Leftover {
 // AwaitDelivery returns when a run that was stopped has nothing left to deliver, or no reason or time to wait for its
 // sink. It polls, so that deliveries pay nothing for it.
 func (b *Buffer) AwaitDelivery() {
-	guard := stall.FindGuard(b.held)
-	if !guard.FindStop().MayFlush() {
+	if !b.Guard.FindStop().MayFlush() {
 		return
 	}
 	var retriesUntil time.Time
@@ -84,7 +82,7 @@ func (b *Buffer) AwaitDelivery() {
 		retriesUntil = time.Now().Add(timeouts.SinkFlush.Duration())
 	}
 	for delay := time.Millisecond; ; delay = min(2*delay, 20*time.Millisecond) {
-		stop := guard.FindStop()
+		stop := b.Guard.FindStop()
 		isRetrying := time.Now().Before(retriesUntil) && b.Sink.retries.endDelay.Load() == nil
 		if !stop.MayFlush() || !b.continueFlush(stop.IsOptional || isRetrying) || times.Sleep(b.held, delay) != nil {
 			return

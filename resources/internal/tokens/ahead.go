@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/pacing"
@@ -239,7 +238,7 @@ func keepToken(next, current result) result {
 func (c *Cache) isStopping(isUrgent bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.closed || stall.IsLeaving(c.run) && !isUrgent
+	return c.closed || c.guard.IsLeaving() && !isUrgent
 }
 
 // awaitBackgroundTurn waits for a turn, after all other logins unless an answer was lost. It releases c.busy meanwhile,

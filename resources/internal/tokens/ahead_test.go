@@ -213,7 +213,7 @@ func TestNoBackgroundRefreshDuringADrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node, leave := context.WithCancel(t.Context())
 		i := &issuer{grant: Grant{Lifetime: time.Hour}}
-		c := NewCache(context.WithValue(t.Context(), stall.GuardKey{}, &stall.Guard{Leaving: node.Done()}), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()})
+		c := NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context(), Guard: &stall.Guard{Leaving: node.Done()}})
 		defer c.Close()
 		c.KeepFresh(i, i.prepareLogin)
 		before := i.answerFor(2*time.Minute, nil)

@@ -42,8 +42,8 @@ type scriptedLogin struct {
 	refusals  []bool // the changes of the refusal that OnCheck has reported
 }
 
-func startScriptedLogin(run context.Context, t *testing.T) *scriptedLogin {
-	s := &scriptedLogin{Cache: NewCache(run, statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: run})}
+func startScriptedLogin(t *testing.T, guard *stall.Guard) *scriptedLogin {
+	s := &scriptedLogin{Cache: NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context(), Guard: guard})}
 	t.Cleanup(s.Close)
 	s.login = Login{Secret: "s", RefreshToken: "R0", Request: s.request}
 	s.OnCheck = func(_, refusal error) {
@@ -54,7 +54,7 @@ func startScriptedLogin(run context.Context, t *testing.T) *scriptedLogin {
 		}
 	}
 	s.KeepFresh(s, func() (Login, error) { return s.login, nil })
-	if _, err := s.Obtain(run, s.login); err != nil {
+	if _, err := s.Obtain(t.Context(), s.login); err != nil {
 		t.Fatal(err)
 	}
 	return s
@@ -99,7 +99,7 @@ func (s *scriptedLogin) observeFor(d time.Duration) (requestAt []time.Time, refu
 func TestRefreshesGoOnAfterARefusal(t *testing.T) {
 	for refused, want := range map[int][]bool{1: nil, 2: {true, false}, 6: {true, false}, 1000: {true}} {
 		synctest.Test(t, func(t *testing.T) {
-			s := startScriptedLogin(t.Context(), t)
+			s := startScriptedLogin(t, nil)
 			s.queueAnswers(slices.Repeat([]answer{refusal}, refused)...)
 			requests, got := s.observeFor(90 * time.Minute)
 			if !slices.Equal(got, want) || len(requests) < min(refused+1, 10) || len(requests) > 25 {
@@ -114,7 +114,7 @@ func TestRefreshesGoOnAfterARefusal(t *testing.T) {
 
 func TestOneRefusalIsUnconfirmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := startScriptedLogin(t.Context(), t)
+		s := startScriptedLogin(t, nil)
 		s.queueAnswers(refusal, refusal)
 		if err := s.refreshNow(); !errors.Is(err, ErrRefused) || !errors.Is(err, ErrUnconfirmed) {
 			t.Errorf("got %v, want an unconfirmed refusal", err)
@@ -127,7 +127,7 @@ func TestOneRefusalIsUnconfirmed(t *testing.T) {
 
 func TestSinksRefusalIsNotTheAccounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := startScriptedLogin(t.Context(), t)
+		s := startScriptedLogin(t, nil)
 		s.AssignLoginsToSink()
 		s.queueAnswers(slices.Repeat([]answer{refusal}, 1000)...)
 		if _, got := s.observeFor(2 * time.Hour); got != nil {
@@ -142,7 +142,7 @@ func TestSinksRefusalIsNotTheAccounts(t *testing.T) {
 
 func TestSuspectedTokenIsRefreshedWithoutACaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := startScriptedLogin(t.Context(), t)
+		s := startScriptedLogin(t, nil)
 		s.observeFor(2 * time.Minute)
 		s.queueAnswers(refusal, refusal, refusal, refusal)
 		Access{Value: s.Lookup("s"), Client: &Client{Cache: s.Cache}}.ReportStatus(t.Context(), http.StatusForbidden)
@@ -176,7 +176,7 @@ func TestLostAnswerIsRepeatedWithinSeconds(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			node, leave := context.WithCancel(t.Context())
 			defer leave()
-			s := startScriptedLogin(context.WithValue(t.Context(), stall.GuardKey{}, &stall.Guard{Leaving: node.Done()}), t)
+			s := startScriptedLogin(t, &stall.Guard{Leaving: node.Done()})
 			s.observeFor(2 * time.Minute)
 			if s.queueAnswers(tc.answers...); tc.drains {
 				leave()

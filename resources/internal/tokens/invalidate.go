@@ -50,7 +50,7 @@ func (c *Cache) expireResults(token string) (secrets []string) {
 func (c *Cache) InvalidateAll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.outdated.Store(true)
+	c.record.outdated.Store(true)
 	for i := range c.results {
 		c.results[i].expires = time.Now()
 	}
@@ -61,7 +61,7 @@ func (c *Cache) synchronizeRecord(ctx context.Context) error {
 	if err := c.record.synchronize(ctx); err != nil {
 		return err
 	}
-	if c.outdated.Swap(false) && c.record.removeAccessTokens() {
+	if c.record.outdated.Swap(false) && c.record.removeAccessTokens() {
 		defer limit.Pause(ctx)()
 		_ = c.record.save(c.held, false) // the login that follows writes the record again
 	}

@@ -15,7 +15,7 @@ func TestRetryDropsOnlyAccessTokens(t *testing.T) {
 	a := newAccount(t)
 	a.wantToken(a.startRun(), "one", "access-1")
 	epoch := statetest.Put(t, a.store, cluster.ClaimPath(a.key), "{}")
-	a.wantToken(NewCache(markRetry(t.Context()), a.book, cluster.Claim{Key: a.key, Epoch: epoch, Held: t.Context()}), "one", "access-2")
+	a.wantToken(NewCache(t.Context(), a.book, cluster.Claim{Key: a.key, Epoch: epoch, Held: t.Context(), Guard: &stall.Guard{Retried: true}}), "one", "access-2")
 	moved := a.startRun()
 	a.wantToken(moved, "one", "access-2")
 
@@ -26,9 +26,4 @@ func TestRetryDropsOnlyAccessTokens(t *testing.T) {
 	}
 	moved.InvalidateAll() // ends the backoff
 	a.wantToken(moved, "one", "access-3")
-}
-
-// markRetry returns the context of a run that an operator's retry has caused.
-func markRetry(ctx context.Context) context.Context {
-	return context.WithValue(ctx, stall.GuardKey{}, &stall.Guard{IsRetry: true})
 }

@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -46,7 +47,8 @@ type record struct {
 	epoch    int64
 	runState *state.Page // opened on first use
 	entries  []entry
-	unsaved  bool // entries has a refresh token that the store may lack
+	unsaved  bool        // entries has a refresh token that the store may lack
+	outdated atomic.Bool // Cache.InvalidateAll has not reached the store yet; needs no lock
 }
 
 // synchronize saves an unsaved refresh token, or else reads the record. The record is read each time, because a former

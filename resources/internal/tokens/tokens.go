@@ -120,6 +120,7 @@ type Cache struct {
 	Secrets *secrets.Set
 
 	run, held context.Context
+	guard     *stall.Guard
 	registry  *Registry    // nil before Registry.Add
 	shared    *sharedLogin // nil unless Registry.Add has got a login
 
@@ -131,16 +132,15 @@ type Cache struct {
 	ahead   *schedule     // nil before KeepFresh and after Close
 	closed  bool
 
-	outdated atomic.Bool   // InvalidateAll has not reached the store yet
-	history  limit.History // of the logins
+	history limit.History // of the logins
 }
 
 // NewCache returns the Cache of the run with the context ctx. It reads nothing yet. Call Close before the run returns.
 func NewCache(ctx context.Context, book *state.Book, c cluster.Claim) *Cache {
 	cache := &Cache{
-		Secrets: secrets.NewSet(c.Spec), run: ctx, held: c.Held, busy: make(chan struct{}, 1), record: record{book: book, key: c.Key, epoch: c.Epoch},
+		Secrets: secrets.NewSet(c.Spec), run: ctx, held: c.Held, guard: c.Guard, busy: make(chan struct{}, 1), record: record{book: book, key: c.Key, epoch: c.Epoch},
 	}
-	if stall.IsRetry(ctx) {
+	if c.Guard.IsRetry() {
 		cache.InvalidateAll()
 	}
 	return cache

@@ -75,7 +75,8 @@ type runResult struct {
 
 // Hold implements drm.Handler. It runs the command for r: once, or with RestartAlways until a run fails.
 func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
-	h := &holding{resource: r, cursor: cursorWriter{resource: r}, status: statusReporter{report: r.Report}, health: stall.TrackHealth(ctx)}
+	h := &holding{resource: r, cursor: cursorWriter{resource: r}, status: statusReporter{report: r.Report}}
+	h.health = w.Node.TrackHealth(cluster.Key{Kind: r.Kind, ID: r.ID})
 	if err := r.Load(ctx, cursorName, &h.cursor.value); err != nil {
 		return err
 	}
