@@ -37,26 +37,12 @@ type Leftover struct {
 // PutLeftover stores l, which may be nil, for TakeLeftover.
 func (g *Guard) PutLeftover(l *Leftover) { g.leftover.Store(l) }
 
-// TakeLeftover removes and returns the stored Leftover, or nil. g may be nil.
-func (g *Guard) TakeLeftover() *Leftover {
-	if g == nil {
-		return nil
-	}
-	return g.leftover.Swap(nil)
-}
+// TakeLeftover removes and returns the stored Leftover, or nil.
+func (g *Guard) TakeLeftover() *Leftover { return g.leftover.Swap(nil) }
 
 // AddLost counts n messages that a stop has discarded. The node passes the count to its next run of the resource, which
-// shows the loss. g may be nil.
-func (g *Guard) AddLost(n int) {
-	if g != nil {
-		g.lost.Add(int64(n))
-	}
-}
+// shows the loss.
+func (g *Guard) AddLost(n int) { g.lost.Add(int64(n)) }
 
-// TakeLost returns the count of AddLost, and resets it. g may be nil.
-func (g *Guard) TakeLost() int {
-	if g == nil {
-		return 0
-	}
-	return int(g.lost.Swap(0))
-}
+// TakeLost returns the count of AddLost, and resets it.
+func (g *Guard) TakeLost() int { return int(g.lost.Swap(0)) }

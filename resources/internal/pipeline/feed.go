@@ -84,7 +84,7 @@ type Feed struct {
 	lastLost                   uint64                  // a position; used only by the buffer's delivery
 	findings                   findings                // see rules.go
 	blockLoggedAt              *time.Time              // guarded by the buffer's mutex
-	inherited                  *keptBuffer             // nil unless the last run has left its buffer to this one
+	inherited                  *sink.Leftover          // nil unless the last run has left its buffer to this one
 }
 
 // Open returns the Feed of a run with the context ctx. The caller must close it.

@@ -13,12 +13,6 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
-// keptBuffer is what a run leaves to the next one, as stall.Leftover.Messages.
-type keptBuffer struct {
-	sink.Leftover
-	place any // see Config.FindPlace
-}
-
 // CloseBuffer delivers the queue for as long as the stop allows, or leaves it to the next run; see sink.Buffer.Close
 // for completeUntil. Afterwards the kind may acknowledge the messages up to Settled, and store that position.
 func (f *Feed) CloseBuffer(completeUntil *time.Time) {
@@ -26,11 +20,10 @@ func (f *Feed) CloseBuffer(completeUntil *time.Time) {
 	if left == nil {
 		return
 	}
-	kept := &keptBuffer{Leftover: *left}
 	if f.config.FindPlace != nil {
-		kept.place = f.config.FindPlace(f.limitToFailure(f.Position()))
+		left.Place = f.config.FindPlace(f.limitToFailure(f.Position()))
 	}
-	f.Guard().PutLeftover(&stall.Leftover{Messages: kept, Count: left.Count(), Discard: func() {
+	f.Guard().PutLeftover(&stall.Leftover{Messages: left, Count: left.Count(), Discard: func() {
 		f.env.Meter.Drop(f.key.Kind, metrics.DropStopped, left.Count())
 		f.Log(slog.LevelWarn, "messages lost", "count", left.Count(), "err", errStopped)
 	}})
@@ -45,9 +38,9 @@ func (f *Feed) restoreLeftover() {
 	if left == nil {
 		return
 	}
-	kept := left.Messages.(*keptBuffer)
+	kept := left.Messages.(*sink.Leftover)
 	f.queued.Add(uint64(len(kept.Messages)))
-	f.buffer.Restore(&kept.Leftover)
+	f.buffer.Restore(kept)
 	f.inherited, kept.Messages = kept, nil // the queue frees each message as it is delivered
 }
 
@@ -57,7 +50,7 @@ func (f *Feed) InheritedPlace() any {
 	if f.inherited == nil {
 		return nil
 	}
-	return f.inherited.place
+	return f.inherited.Place
 }
 
 // extendForGrace returns the context in which a feed without a buffer delivers, and a function to call once the sink is
@@ -90,7 +83,7 @@ func (f *Feed) awaitGrace(extended context.Context, end func()) {
 	})
 }
 
-// Guard returns Claim.Guard.
+// Guard returns the run's Guard.
 func (f *Feed) Guard() *stall.Guard { return f.buffer.Guard }
 
 // DeliveryContext returns a context that ends when the feed may send nothing more.

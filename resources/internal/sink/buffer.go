@@ -80,7 +80,7 @@ type Owner interface {
 // detect a loss. A gap has the last of the numbers that it stands for.
 type Buffer struct {
 	Sink  Sink         // the destination; valid until Close
-	Guard *stall.Guard // of the run; may be nil
+	Guard *stall.Guard // of the run
 	spec  *BufferSpec  // nil: there is no limit, and only Flush starts a delivery
 	owner Owner
 	held  context.Context // ends with the claim; nothing may be sent afterwards
@@ -144,9 +144,10 @@ func (b *Buffer) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, cach
 	b.spec, b.owner, b.held, b.Guard = spec, owner, c.Held, c.Guard
 	b.inheritError(c.Past)
 	b.Sink = set.Open(to, cache, b.recordAttempt)
-	if b.Guard != nil {
-		b.Guard.SetJudge(b.judgeMove)
+	if b.Guard == nil { // no node asks this run anything
+		b.Guard = &stall.Guard{}
 	}
+	b.Guard.SetJudge(b.judgeMove)
 }
 
 // Note queues a gap. A gap always fits, because adjacent gaps are merged.

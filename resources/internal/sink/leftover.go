@@ -13,6 +13,7 @@ type Leftover struct {
 	Messages []Message // with the gaps, in order; nil unless they are kept
 	Since    time.Time // the source has sent none of them earlier; may be zero
 	Complete time.Time // the completeUntil of Close: where the next run's gap begins if that run has the messages
+	Place    any       // in the source, after the messages; the Owner sets it
 }
 
 // Count returns the number of messages that are not gaps.
