@@ -31,13 +31,6 @@ import (
 //
 // Nothing is lost when a run ends, because the next list has the state. So the backlog and the leftovers stay empty.
 
-// The types of the messages.
-const (
-	typeAdded   = "drm.http_poll.added"
-	typeChanged = "drm.http_poll.changed"
-	typeRemoved = "drm.http_poll.removed"
-)
-
 var (
 	errTooManyEntities = fmt.Errorf("there are more than %d entities, the most that drm compares, so the new ones were not delivered; "+
 		"select fewer with filter, and the others in another resource", maxEntities)
@@ -163,7 +156,7 @@ func (d *delivery) compareEntity(p *page, item any, key string, listed listedEnt
 		e = t.add(key)
 		e.Hash = hash
 		t.markDirty(e)
-	case e != nil && e.Hash == hash && (e.Unsettled == nil || e.Unsettled.isQueued && !e.Unsettled.is(typeRemoved)):
+	case e != nil && e.Hash == hash && (e.Unsettled == nil || e.Unsettled.isQueued && !e.Unsettled.is(sink.TypeRemoved)):
 		d.feed.Observe("duplicate", key, item)
 	default:
 		e = d.stageState(p, e, item, key, hash)
@@ -191,11 +184,11 @@ func (d *delivery) stageState(p *page, e *entity, item any, key string, hash uin
 	switch t := &d.store.entities; {
 	case e == nil:
 		e = t.add(key)
-		t.beginChange(e, typeAdded)
-	case e.Unsettled.is(typeRemoved), e.Hash != hash && e.Unsettled.is(typeAdded) && !e.Unsettled.isQueued: // the sink may lack it
-		t.beginChange(e, typeAdded)
+		t.beginChange(e, sink.TypeAdded)
+	case e.Unsettled.is(sink.TypeRemoved), e.Hash != hash && e.Unsettled.is(sink.TypeAdded) && !e.Unsettled.isQueued: // the sink may lack it
+		t.beginChange(e, sink.TypeAdded)
 	case e.Hash != hash:
-		t.beginChange(e, typeChanged)
+		t.beginChange(e, sink.TypeChanged)
 	}
 	e.Hash = hash
 	d.stageChange(e, message)
@@ -257,8 +250,8 @@ func (r *round) removeUnlisted(p *page, isCutShort bool) error {
 		d.partial = decision.Err
 	}
 	for _, e := range decision.Gone {
-		if !e.Unsettled.is(typeRemoved) {
-			d.store.entities.beginChange(e, typeRemoved)
+		if !e.Unsettled.is(sink.TypeRemoved) {
+			d.store.entities.beginChange(e, sink.TypeRemoved)
 		}
 		d.stageChange(e, sink.Item{Data: encodeRemoval(e.Key)})
 		if err := d.flushIfFull(); err != nil {
@@ -272,7 +265,7 @@ func (r *round) removeUnlisted(p *page, isCutShort bool) error {
 func (d *delivery) listMissing() (missing []*entity) {
 	for _, s := range d.store.entities.shards {
 		for _, e := range s.entities {
-			if e.listedAt < d.diff.firstPage && !(e.Unsettled.is(typeRemoved) && e.Unsettled.isQueued) {
+			if e.listedAt < d.diff.firstPage && !(e.Unsettled.is(sink.TypeRemoved) && e.Unsettled.isQueued) {
 				missing = append(missing, e)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/state"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 const (
@@ -161,7 +162,7 @@ func (t *entityTable) settle(position uint64) {
 		t.markDirty(e)
 		if c.Overtakes {
 			t.beginChange(e, c.Type)
-		} else if c.Type == typeRemoved {
+		} else if c.Type == sink.TypeRemoved {
 			t.remove(e)
 		}
 	}

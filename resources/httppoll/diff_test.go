@@ -20,6 +20,7 @@ import (
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/internal/testing/wait"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 const diffFields = `, "emit": "diff", "id": "data.id"`
@@ -252,7 +253,7 @@ func TestDiff(t *testing.T) {
 						t.Errorf("poll %d: %s has the id %s of an earlier change", i+1, m, m.ID)
 					}
 					ids[m.ID] = true
-					if want := `{"id":"` + m.Subject + `","removed":true}`; m.Type == typeRemoved && string(m.Data) != want {
+					if want := `{"id":"` + m.Subject + `","removed":true}`; m.Type == sink.TypeRemoved && string(m.Data) != want {
 						t.Errorf("a removal has the data %s, want %s", m.Data, want)
 					}
 				}

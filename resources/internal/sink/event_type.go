@@ -14,6 +14,13 @@ const (
 	pollPrefix = ownPrefix + "http_poll." // begins the types of a poll's messages
 )
 
+// The types of the messages of a poll with emit "diff". Their last word is appended to event_type.
+const (
+	TypeAdded   = pollPrefix + "added"
+	TypeChanged = pollPrefix + "changed"
+	TypeRemoved = pollPrefix + "removed"
+)
+
 var typeSyntax = &nameSyntax{escape: escapeType}
 
 // escapeType percent-encodes what is not printable, spaces at either end, which a header would lose, and *, which
@@ -52,16 +59,11 @@ func chooseType(filled string, m Message) string {
 	if filled == "" || isGap(m) {
 		return m.Type
 	}
-	if isDiff(m.Type) {
+	if m.Type == TypeAdded || m.Type == TypeChanged || m.Type == TypeRemoved {
 		filled += "." + strings.TrimPrefix(m.Type, pollPrefix)
 	}
 	if strings.HasPrefix(filled, ownPrefix) { // checked last, because several values may form the prefix
 		return "_" + filled
 	}
 	return filled
-}
-
-// isDiff reports whether a message of this type says that an item of a poll was added, changed or removed.
-func isDiff(messageType string) bool {
-	return messageType == pollPrefix+"added" || messageType == pollPrefix+"changed" || messageType == pollPrefix+"removed"
 }
