@@ -16,26 +16,18 @@ import (
 // isStreaming reports whether the responses are streams. The Loop then keeps a connection open and doesn't poll.
 func (l *Loop) isStreaming() bool { return l.stream.Framing != "" }
 
-// deliveryError wraps an error of Question.Events, which Ask returns unchanged.
-type deliveryError struct{ error }
-
-// readStream passes the events of a response to q.Events until the stream ends. It returns nil if the server closed it.
+// readStream passes the events of a response to q.Events until the stream ends. It returns nil if the server closed it,
+// and an error of q.Events unchanged.
 func (l *Loop) readStream(q Question, body io.Reader, abort func()) error {
 	l.stream.LastID = q.LastID
 	footprint.Apart(func() { l.connector.ShowConnected() }) // the reading goroutine keeps a small stack
+	var deliveryErr error
 	err := l.stream.Read(body, l.spec.streamLimits(), abort, func(events []stream.Event) error {
-		var err error
-		footprint.Apart(func() { err = q.Events(events) })
-		if err != nil {
-			return deliveryError{err}
-		}
-		return nil
+		footprint.Apart(func() { deliveryErr = q.Events(events) })
+		return deliveryErr
 	})
-	if failed, ok := errors.AsType[deliveryError](err); ok {
-		return failed.error
-	}
-	if errors.Is(err, stream.ErrClosed) {
-		return nil
+	if deliveryErr != nil || errors.Is(err, stream.ErrClosed) {
+		return deliveryErr
 	}
 	failure := pipeline.NewFailure(pipeline.RetryBackoff, "read the stream of %s: %w", l.spec.Secrets.RedactURL(q.URL), err)
 	if errors.Is(err, stream.ErrSilent) {

@@ -29,7 +29,7 @@ func (d *delivery) run(ctx context.Context) {
 		var err error
 		switch {
 		case len(d.resend) > 0:
-			err = d.resendBatch(ctx)
+			err = d.resendMessages(ctx, min(len(d.resend), d.Sink.spec.Batch.Max))
 		case len(d.rejected) > 0 && !d.canProbe():
 			err = d.retryRejected(ctx)
 		default:

@@ -243,11 +243,6 @@ func (d *delivery) retryRejected(ctx context.Context) error {
 	return nil
 }
 
-// resendBatch sends the next batch of d.resend.
-func (d *delivery) resendBatch(ctx context.Context) error {
-	return d.resendMessages(ctx, min(len(d.resend), d.Sink.spec.Batch.Max))
-}
-
 // resendMessages sends the first n messages of d.resend.
 func (d *delivery) resendMessages(ctx context.Context, n int) error {
 	err := d.offerMessages(ctx, d.resend[:n])
