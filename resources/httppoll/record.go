@@ -36,6 +36,15 @@ type record struct {
 	reserved int64 // if not 0, the count that is stored in place of Changes, with an unknown body; see reserveChanges
 }
 
+// hasMovedFrom reports whether a holder that began with old would ask for other data than with r, at another time, or
+// judge a list differently.
+func (r *record) hasMovedFrom(old *record) bool {
+	position := old.Cursor != r.Cursor || old.EventID != r.EventID || old.Stream != r.Stream
+	pass := old.PagesRead != r.PagesRead || old.Skipping != r.Skipping || old.Listing.Interrupted != r.Listing.Interrupted
+	list := old.Length != r.Length || old.KnownAtRefusal != r.KnownAtRefusal
+	return position || pass || list || old.At.IsZero() != r.At.IsZero() || !old.Until.Equal(r.Until)
+}
+
 // reservedChanges is the number of changes in a row that share one write.
 const reservedChanges = 1000
 

@@ -154,13 +154,10 @@ func (s *store) reportDiscarded() error {
 func (s *store) saveRecord(r record, refresh []uint64) error {
 	old := s.record
 	long := time.Duration(s.spec.Interval) >= polling.Long // the next holder must know whether a poll was missed
-	moved := old.EventID != r.EventID || old.Stream != r.Stream
-	urgent := len(refresh)+len(s.unsettled) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
-	urgent = urgent || old.Hashes != r.Hashes && s.spec.Emit == emitItems
-	urgent = urgent || old.Length != r.Length || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping || old.Listing.Interrupted != r.Listing.Interrupted
-	urgent = urgent || old.KnownAtRefusal != r.KnownAtRefusal
+	urgent := len(refresh)+len(s.unsettled) > 0 || long || r.hasMovedFrom(&old) || old.Hashes != r.Hashes && s.spec.Emit == emitItems
 	hasChanged := old.Changes != r.Changes
-	// The sink event is left out, because a webhook must not get a body twice.
+	// Changes in a row share a write, so a crash may repeat a body. The sink event is left out, because a webhook must
+	// not get a body twice.
 	if r.reserved = 0; hasChanged && s.hasChanged && !urgent && s.spec.Sink.Type() != metrics.SinkEvent {
 		urgent = r.reserveChanges(old)
 	} else {
