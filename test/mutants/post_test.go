@@ -169,7 +169,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A retry drops the access token.", broken: "a retry reuses the stored token",
-		edits: []edit{{"resources/internal/tokens/invalidate.go", "c.outdated.Store(true)", ""}},
+		edits: []edit{{"resources/internal/tokens/invalidate.go", "c.record.outdated.Store(true)", ""}},
 		in:    "resources/internal/tokens", test: "TestRetryDropsOnlyAccessTokens", output: `want "access-2"`,
 	},
 }
