@@ -19,6 +19,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
+	_ "golang.org/x/crypto/x509roots/fallback" // CAs for systems that have none, such as an image that contains only drm
 
 	"github.com/drm-cluster/drm/cmd/drm/internal/terminal"
 	"github.com/drm-cluster/drm/internal/base/build"
