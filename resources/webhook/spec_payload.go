@@ -13,12 +13,13 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/net/http/httpguts"
+
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/cloudevent"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/specs/secrets"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
-	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/placeholder"
 )
 
@@ -83,7 +84,7 @@ func (s *spec) encodeBody(e *events.Event, h http.Header) ([]byte, error) {
 	if e.Data != nil {
 		contentType = cloudevent.ContentOf(contentType, e.Data)
 	}
-	if !httpx.IsHeaderValue(contentType) {
+	if !httpguts.ValidHeaderFieldValue(contentType) {
 		return nil, fmt.Errorf("the event's content type %q is not a valid header value", contentType)
 	}
 	if contentType != "" {
@@ -164,7 +165,7 @@ func setBinaryHeaders(e *events.Event, h http.Header) error {
 	var err error
 	set := func(name, value string) {
 		switch {
-		case !httpx.IsToken(name):
+		case !httpguts.ValidHeaderFieldName(name):
 			err = fmt.Errorf("the event's extension %q is not a valid header name", name)
 		case value != "":
 			h.Set("Ce-"+name, placeholder.PercentEncode(value, ` "%`))

@@ -6,9 +6,10 @@ import (
 	"regexp"
 	"strings"
 
+	"golang.org/x/net/http/httpguts"
+
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/expr"
-	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/placeholder"
 )
 
@@ -41,7 +42,7 @@ func (s *spec) checkSubprotocol(field string, p subprotocol) error {
 	if p.Template != nil {
 		outline, _ := p.Template.Outline()
 		text = secretPlaceholder.ReplaceAllString(strings.TrimSpace(outline), "*")
-		return errors.Join(s.checkTemplate(field, p.Template), specs.WrongIf(!httpx.IsToken(text), field, invalidSubprotocol))
+		return errors.Join(s.checkTemplate(field, p.Template), specs.WrongIf(!httpguts.ValidHeaderFieldName(text), field, invalidSubprotocol))
 	}
 	_, err := placeholder.ParseText[sendEnv](field, text)
 	switch unfilled, ok := errors.AsType[*specs.SpecError](err); {
@@ -52,7 +53,7 @@ func (s *spec) checkSubprotocol(field string, p subprotocol) error {
 	case text == "":
 		return specs.Wrong(field, "is empty; remove it")
 	}
-	return specs.WrongIf(!httpx.IsToken(text), field, invalidSubprotocol)
+	return specs.WrongIf(!httpguts.ValidHeaderFieldName(text), field, invalidSubprotocol)
 }
 
 // fillSubprotocols returns the subprotocols to offer in one attempt, whose access token is token. A foreign target gets
@@ -69,7 +70,7 @@ func (sock *socket) fillSubprotocols(to dialTarget, token string) (offered []str
 			return nil, fmt.Errorf("set subprotocols[%d]: %w", i, err)
 		case size+len(value) > expr.MaxHeadBytes:
 			return nil, fmt.Errorf("set subprotocols: %w", expr.ErrHeadTooLarge)
-		case httpx.IsToken(value):
+		case httpguts.ValidHeaderFieldName(value):
 			offered, size = append(offered, value), size+len(value)
 		case value != "":
 			return nil, fmt.Errorf("set subprotocols[%d]: its value %s", i, invalidSubprotocol)

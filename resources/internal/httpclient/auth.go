@@ -14,10 +14,10 @@ import (
 	"sync"
 
 	"github.com/icholy/digest"
+	"golang.org/x/net/http/httpguts"
 
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/egress"
-	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
@@ -126,7 +126,7 @@ func (a *Auth) Check(n *egress.Network) error {
 		return specs.WrongIf(a.digest.Username == "", "auth.username", "is missing")
 	case a.header != nil:
 		return errors.Join(
-			specs.WrongIf(!httpx.IsToken(a.header.name), "auth.header", "must be the name of a header"),
+			specs.WrongIf(!httpguts.ValidHeaderFieldName(a.header.name), "auth.header", "must be the name of a header"),
 			specs.WrongIf(a.header.secret == specs.Secret{}, "auth", "has no token or value, which its type needs"),
 		)
 	case a.oauth2 != nil:
@@ -139,7 +139,7 @@ func (a *Auth) Check(n *egress.Network) error {
 
 // checkTokenHeader validates auth.header for the types that request a token.
 func checkTokenHeader(name string) error {
-	return specs.WrongIf(name != "" && !httpx.IsToken(name), "auth.header", `must be the name of a header, or "" for none`)
+	return specs.WrongIf(name != "" && !httpguts.ValidHeaderFieldName(name), "auth.header", `must be the name of a header, or "" for none`)
 }
 
 // NeedsToken reports whether a token or a session must be requested first.
@@ -206,7 +206,7 @@ func (p *Poster) setAuthHeader(ctx context.Context, h http.Header) (token tokens
 	if err != nil {
 		return token, fmt.Errorf("authenticate: %w", err)
 	}
-	if !httpx.IsHeaderValue(value) {
+	if !httpguts.ValidHeaderFieldValue(value) {
 		return token, errors.New("authenticate: the secret of auth contains a line break or another control character")
 	}
 	if name != "" {

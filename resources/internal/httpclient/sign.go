@@ -16,8 +16,9 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/net/http/httpguts"
+
 	"github.com/drm-cluster/drm/internal/specs"
-	"github.com/drm-cluster/drm/resources/internal/httpx"
 )
 
 // The signing schemes.
@@ -65,7 +66,7 @@ func DefaultSigning() Signing {
 func (s *Signing) check() error {
 	custom := s.Scheme == schemeCustom
 	errs := []error{
-		specs.WrongIf(custom && !httpx.IsToken(s.Header), "signing.header", "is required by the scheme custom; set it to a header name"),
+		specs.WrongIf(custom && !httpguts.ValidHeaderFieldName(s.Header), "signing.header", "is required by the scheme custom; set it to a header name"),
 		specs.WrongIf(custom && !strings.Contains(s.Value, "{signature}"), "signing.value", "has no {signature}"),
 		specs.WrongIf(custom && !strings.Contains(s.Content, "{body}"), "signing.content",
 			"has no {body}: the signature must cover the body"),

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/net/http/httpguts"
+
 	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/resources/internal/expr"
@@ -60,7 +62,7 @@ func findMembers(fields map[string]any, name *regexp.Regexp) (found []any) {
 	return found
 }
 
-func isUsableToken(token string) bool { return token != "" && httpx.IsHeaderValue(token) }
+func isUsableToken(token string) bool { return token != "" && httpguts.ValidHeaderFieldValue(token) }
 
 // readLifetime returns the seconds in a response's member with a matching name, at most limit; or fallback if there is
 // no usable one.

@@ -16,6 +16,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"golang.org/x/net/http/httpguts"
 	"golang.org/x/net/idna"
 
 	"github.com/drm-cluster/drm/internal/base/mask"
@@ -32,11 +33,11 @@ func (h Headers) Check(own ...string) error {
 	for _, name := range slices.Sorted(maps.Keys(h)) {
 		value, _ := h[name].Written()
 		switch canonical := http.CanonicalHeaderKey(name); {
-		case !IsToken(name):
+		case !httpguts.ValidHeaderFieldName(name):
 			wrong = append(wrong, specs.Wrong("headers", fmt.Sprintf("has the name %q; use letters, digits and dashes", name)))
 		case slices.ContainsFunc(own, func(s string) bool { return http.CanonicalHeaderKey(s) == canonical }):
 			wrong = append(wrong, specs.Wrong("headers", fmt.Sprintf("has %s, which a spec cannot set; remove it", name)))
-		case !IsHeaderValue(value):
+		case !httpguts.ValidHeaderFieldValue(value):
 			wrong = append(wrong, specs.Wrong("headers."+name, "contains a line break or another control character; remove it"))
 		}
 	}
@@ -61,25 +62,12 @@ func (h Headers) Read() (http.Header, error) {
 		if err != nil {
 			return nil, fmt.Errorf("set header %s: %w", name, err)
 		}
-		if !IsHeaderValue(value) {
+		if !httpguts.ValidHeaderFieldValue(value) {
 			return nil, fmt.Errorf("set header %s: its value contains a line break or another control character", name)
 		}
 		header.Set(name, value)
 	}
 	return header, nil
-}
-
-// IsToken reports whether name is a token (RFC 9110, section 5.6.2), as a header name must be.
-func IsToken(name string) bool {
-	return name != "" && !strings.ContainsFunc(name, func(r rune) bool {
-		return r <= ' ' || r >= 0x7f || strings.ContainsRune(`"(),/:;<=>?@[\]{}`, r)
-	})
-}
-
-// IsHeaderValue reports whether value is a valid header value. It must not contain control characters other than tab,
-// since a line break would start another header.
-func IsHeaderValue(value string) bool {
-	return !strings.ContainsFunc(value, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f })
 }
 
 // maxServerMessage is the number of characters of a server's error message that are displayed.

@@ -7,6 +7,8 @@ import (
 	"net/url"
 	"time"
 
+	"golang.org/x/net/http/httpguts"
+
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/metrics/rates"
@@ -33,7 +35,7 @@ func parseValidators(h http.Header) Validators {
 		return Validators{} // the content may change again within that second (RFC 9110, section 8.8.2.2)
 	}
 	kept := func(name string) string {
-		if v := h.Get(name); len(v) <= maxValidator && httpx.IsHeaderValue(v) {
+		if v := h.Get(name); len(v) <= maxValidator && httpguts.ValidHeaderFieldValue(v) {
 			return v
 		}
 		return ""

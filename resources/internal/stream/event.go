@@ -11,7 +11,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"golang.org/x/net/http/httpguts"
+
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
@@ -135,7 +136,7 @@ type IDs struct {
 
 // UsableID returns id if it can be stored and sent as Last-Event-ID, and otherwise "".
 func UsableID(id string) string {
-	if len(id) > maxID || !httpx.IsHeaderValue(id) {
+	if len(id) > maxID || !httpguts.ValidHeaderFieldValue(id) {
 		return ""
 	}
 	return id
