@@ -44,7 +44,7 @@ type Guard struct {
 	// Descriptors is the number of open file descriptors at which resources are refused new connections. The remainder
 	// is reserved for the store and the node's own port. Zero means no limit.
 	Descriptors int
-	// FreeDescriptors, if not nil, closes connections that nobody needs. It is called when Descriptors is reached.
+	// FreeDescriptors, if not nil, closes connections that nobody needs. Connect calls it when descriptors are short.
 	FreeDescriptors func()
 	Meter           metrics.Meter
 }
@@ -149,9 +149,6 @@ func (g *Guard) checkDescriptors(socket syscall.RawConn) error {
 	inUse := 0
 	if err := socket.Control(func(fd uintptr) { inUse = int(fd) }); err != nil || inUse < g.Descriptors {
 		return err
-	}
-	if g.FreeDescriptors != nil {
-		g.FreeDescriptors()
 	}
 	return fmt.Errorf("connect: refused, the %d descriptors that this node has for resources are in use; "+
 		"raise its limit of open files (LimitNOFILE, ulimit -n) or lower its --capacity%.0w", g.Descriptors, syscall.EMFILE)
@@ -331,10 +328,12 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 	return conn, nil
 }
 
-// dial connects to addr itself. If descriptors are short, it tries again, because FreeDescriptors has been called.
+// dial connects to addr itself. If descriptors are short, it calls FreeDescriptors and tries once more. It does so even
+// if that call has closed nothing, because a concurrent one may just have closed everything.
 func (g *Guard) dial(ctx context.Context, n Network, network, addr string) (net.Conn, error) {
 	conn, err := limit.Dial(ctx, g.Dialer(n), network, addr)
-	if errors.Is(err, syscall.EMFILE) {
+	if errors.Is(err, syscall.EMFILE) && g.FreeDescriptors != nil {
+		g.FreeDescriptors()
 		return limit.Dial(ctx, g.Dialer(n), network, addr)
 	}
 	return conn, err

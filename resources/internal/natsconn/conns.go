@@ -267,7 +267,7 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 		return nil, nil, err
 	}
 	o.Secure = l.target.requiresTLS() // the client then refuses a server without TLS
-	d := &dialer{ctx: ctx, plain: l.guard.Dialer(egress.Network{}), tls: handshake.Config, requiresTLS: o.Secure}
+	d := &dialer{ctx: ctx, guard: l.guard, tls: handshake.Config, requiresTLS: o.Secure}
 	// the dialer resolves names, so that the guard checks the resulting addresses
 	o.SkipHostLookup, o.CustomDialer = true, d
 	conn, err := o.Connect()
@@ -308,7 +308,7 @@ func findSubject(violation error) string {
 // dialer opens the sockets for one connection attempt, which may try several servers.
 type dialer struct {
 	ctx      context.Context // the attempt's context; the client calls Dial without one
-	plain    *net.Dialer
+	guard    *egress.Guard
 	err      error
 	last     *socket
 	releases []func() bool
@@ -325,7 +325,7 @@ func (d *dialer) Dial(network, address string) (net.Conn, error) {
 	timeout := timeouts.NATSConnect.Duration()
 	ctx := limit.WithConnectTimeout(d.ctx, timeout, fmt.Errorf("no connection to %s within %s", address, timeout))
 	defer ctx.Cancel()
-	conn, err := limit.Dial(ctx, d.plain, network, address)
+	conn, err := d.guard.Connect(ctx, egress.Network{}, network, address)
 	if err != nil {
 		d.err = fence.PreferCauseIfEnded(ctx, err)
 		return nil, d.err
