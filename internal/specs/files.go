@@ -59,14 +59,19 @@ func readChecked(path string, maxBytes int) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	if err := checkOpenFile(path, f); err != nil {
+	info, err := f.Stat()
+	if err != nil {
 		return nil, err
 	}
-	text, err := io.ReadAll(io.LimitReader(f, int64(maxBytes)+1))
-	if err == nil && len(text) > maxBytes {
+	if err := checkOpenFile(path, f, info); err != nil {
+		return nil, err
+	}
+	// The buffer has the file's size, because each new TLS connection reads its CA file, which may have 220 KB.
+	text := bytes.NewBuffer(make([]byte, 0, min(info.Size(), int64(maxBytes))+bytes.MinRead))
+	if _, err = text.ReadFrom(io.LimitReader(f, int64(maxBytes)+1)); err == nil && text.Len() > maxBytes {
 		err = fmt.Errorf("%s has more than %d bytes; is it the right file?", path, maxBytes)
 	}
-	return text, err
+	return text.Bytes(), err
 }
 
 // resolvePath returns the absolute path without symbolic links. After an error, it has resolved as much as exists.
@@ -98,11 +103,7 @@ func checkPath(path, resolved string) error {
 
 // checkOpenFile returns an error if f is a system file or a protected file. It checks the file's identity, because hard
 // links and mounts can give a file many names.
-func checkOpenFile(path string, f *os.File) error {
-	info, err := f.Stat()
-	if err != nil {
-		return err
-	}
+func checkOpenFile(path string, f *os.File, info fs.FileInfo) error {
 	if !info.Mode().IsRegular() || isOnPseudoFS(f) {
 		return fmt.Errorf("%s is a system file, which no spec may read", path)
 	}

@@ -6,10 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"strings"
-	"sync/atomic"
-	"time"
+	"unique"
 
 	"github.com/drm-cluster/drm/internal/base/certs"
 	"github.com/drm-cluster/drm/internal/specs"
@@ -48,7 +46,7 @@ func (t TLS) Config(host string, protos ...string) (config *tls.Config, err erro
 	if s.ServerName == "" {
 		s.ServerName = host
 	}
-	s.caPEM, err = readCA(t.CAFile)
+	s.caPEM, err = readPEM(t.CAFile)
 	if err != nil {
 		return nil, fmt.Errorf("read tls.ca_file: %w", err)
 	}
@@ -65,50 +63,21 @@ func (t TLS) Config(host string, protos ...string) (config *tls.Config, err erro
 // maxPEMBytes is the size limit of a PEM file, several times the size of a bundle of all public CAs.
 const maxPEMBytes = 4 << 20
 
-// readPEM returns the contents of a PEM file that a spec names, or "" if path is empty.
-func readPEM(path string) (string, error) {
+// readPEM returns the contents of a PEM file that a spec names, or the zero value if path is empty. Equal contents
+// share their memory, because a system's bundle has 220 KB, and is in the configKey of each host.
+func readPEM(path string) (contents unique.Handle[string], err error) {
 	if path == "" {
-		return "", nil
+		return contents, nil
 	}
 	b, err := specs.ReadFile(path, maxPEMBytes)
-	return string(b), err
-}
-
-// caFile is the contents of a CA file, and its state before it was read.
-type caFile struct {
-	path, pem string
-	info      os.FileInfo
-}
-
-// lastCA is the CA file that was read last. Thousands of connections that start together usually have the same.
-var lastCA atomic.Pointer[caFile]
-
-// readCA is readPEM, but doesn't read an unchanged file again. It doesn't keep one that has just been written, because
-// another write might get the same time.
-func readCA(path string) (string, error) {
-	if path == "" {
-		return "", nil
-	}
-	info, err := os.Stat(path)
-	if err != nil || time.Since(info.ModTime()) < 2*time.Second {
-		return readPEM(path)
-	}
-	if last := lastCA.Load(); last != nil && last.path == path && os.SameFile(last.info, info) &&
-		last.info.Size() == info.Size() && last.info.ModTime().Equal(info.ModTime()) {
-		return last.pem, nil
-	}
-	pem, err := readPEM(path)
-	if err == nil {
-		lastCA.Store(&caFile{path, pem, info})
-	}
-	return pem, err
+	return unique.Make(string(b)), err
 }
 
 // configKey holds all inputs of a tls.Config, and is its key in the cache.
 type configKey struct {
 	TLS
-	protos                 string // comma-separated
-	caPEM, certPEM, keyPEM string // contents of the files
+	protos                 string                // comma-separated
+	caPEM, certPEM, keyPEM unique.Handle[string] // contents of the files
 }
 
 // build parses the certificates and returns a new configuration.
@@ -129,12 +98,12 @@ func (k configKey) build() (*tls.Config, error) {
 	}
 	if k.CAFile != "" {
 		config.RootCAs = x509.NewCertPool()
-		if err := certs.AddPEM(config.RootCAs, k.CAFile, []byte(k.caPEM)); err != nil {
+		if err := certs.AddPEM(config.RootCAs, k.CAFile, []byte(k.caPEM.Value())); err != nil {
 			return nil, fmt.Errorf("read tls.ca_file: %w", err)
 		}
 	}
 	if k.CertFile != "" {
-		pair, err := certs.ParsePair([]byte(k.certPEM), []byte(k.keyPEM))
+		pair, err := certs.ParsePair([]byte(k.certPEM.Value()), []byte(k.keyPEM.Value()))
 		if err != nil {
 			return nil, fmt.Errorf("read tls.cert_file and tls.key_file: %w", err)
 		}
