@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -29,6 +28,8 @@ var (
 	nestedAssignment = regexp.MustCompile(`^["']?(?:DRM|ETCDCTL)_\w+=`)
 	// secondAssignment matches another assignment on the same line.
 	secondAssignment = regexp.MustCompile(`\s(?:DRM|ETCDCTL)_\w+=`)
+	// hiddenAssignment matches an assignment that some editors show on a line of its own, though it isn't.
+	hiddenAssignment = regexp.MustCompile(`[\x{85}\x{2028}\x{2029}]\s*(?:export\s+)?(?:DRM|ETCDCTL)_\w+=`)
 	// trailingComment matches the text that may follow a quoted value.
 	trailingComment = regexp.MustCompile(`^\s*(#.*)?$`)
 )
@@ -37,16 +38,15 @@ var (
 // error if systemd, Docker and shells would parse one of the former differently, or if an assignment is malformed.
 // Errors never contain a value.
 func parseEnvFile(path string) (vars map[string]string, others []string, err error) {
-	raw, err := os.ReadFile(path)
+	lines, err := text.ReadLines(path)
 	if err != nil {
 		return nil, nil, err
 	}
-	clean, err := text.UTF8(raw)
-	if err != nil {
-		return nil, nil, fmt.Errorf("%s %w", path, err)
-	}
 	vars = map[string]string{}
-	for n, line := range strings.Split(string(clean), "\n") {
+	for n, line := range lines {
+		if hiddenAssignment.MatchString(line) {
+			return nil, nil, fmt.Errorf("%s:%d: a variable follows a Unicode line separator; end lines with LF, CRLF or CR", path, n+1)
+		}
 		name, value, err := parseEnvLine(strings.TrimSpace(line))
 		if err != nil {
 			return nil, nil, fmt.Errorf("%s:%d: %w", path, n+1, err)

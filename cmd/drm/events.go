@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"github.com/drm-cluster/drm/cmd/drm/internal/terminal"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/cloudevent"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/eventlog"
 )
@@ -38,7 +40,8 @@ func newPublish(p process) *cobra.Command {
 		Short: "Publish events to a topic",
 		Long: "Publish one event with the data from --data or --file, or one event for each line of standard input.\n" +
 			"A JSON object or array that spans several lines, as jq prints it, is one event. Data that is valid\n" +
-			"JSON is published as JSON, and other data as text or bytes.\n\n" +
+			"JSON is published as JSON, and other data as text or bytes. But a line that begins like a JSON object\n" +
+			"or array must be valid JSON, and if the first line does, so must all.\n\n" +
 			"The command returns when etcd has stored the events. With --id it is idempotent: the event is\n" +
 			"published only once. A line that can't be published does not stop the others, but the exit code is\n" +
 			"then 1.",
@@ -93,17 +96,19 @@ const maxBatchLines = 100
 func (o *operator) publishLines(ctx context.Context, template events.Event, input io.Reader) error {
 	lines := make(chan text.Line, maxBatchLines)
 	go readLines(ctx, input, lines) // may outlive this call: a terminal read cannot be interrupted
-	failed := 0
+	total, failed := 0, 0
 	for {
 		select {
 		case line, more := <-lines:
 			if !more {
 				if failed > 0 {
-					return fmt.Errorf("%s not published; see the errors above", terminal.Count(failed, "event"))
+					return fmt.Errorf("%s not published, and %d published; repeat only the lines that the errors above name", terminal.Count(failed, "event"), total-failed)
 				}
 				return nil
 			}
-			n, err := o.publishBatch(ctx, template, collectBatch(line, lines))
+			batch := collectBatch(line, lines)
+			total += len(batch)
+			n, err := o.publishBatch(ctx, template, batch)
 			if failed += n; err != nil {
 				return err
 			}
@@ -113,16 +118,29 @@ func (o *operator) publishLines(ctx context.Context, template events.Event, inpu
 	}
 }
 
-// readLines sends each record of input to lines, and closes the channel at the end of the input or of ctx.
+// readLines sends each record of input to lines, and closes the channel at the end of the input or of ctx. If the
+// first record is a JSON object or array, or a part of one, every record that isn't JSON gets an error.
 func readLines(ctx context.Context, input io.Reader, lines chan<- text.Line) {
 	defer close(lines)
+	isFirst, needsJSON := true, false
 	for line := range text.Records(input, eventlog.MaxBytes) {
+		if isFirst && (line.IsJSON || line.Err == nil) {
+			isFirst, needsJSON = false, line.IsJSON || isEndOfObject(line.Text)
+		}
+		if needsJSON && line.Err == nil && !scan.Valid(line.Text) {
+			line.Err = fmt.Errorf("line %d is not valid JSON, but the input is JSON Lines; publish text separately", line.Number)
+		}
 		select {
 		case lines <- line:
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// isEndOfObject reports whether line ends with a brace that it doesn't open, as the first line of tail -c does.
+func isEndOfObject(line []byte) bool {
+	return bytes.HasSuffix(line, []byte("}")) && bytes.Count(line, []byte("}")) > bytes.Count(line, []byte("{"))
 }
 
 // collectBatch returns line and the lines that are already queued behind it, up to maxBatchLines. It does not block.

@@ -11,6 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/eventlog"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 )
@@ -44,7 +45,7 @@ func TestPublish(t *testing.T) {
 	}
 	const lines = 250
 	var out bytes.Buffer
-	input := io.MultiReader(strings.NewReader(strings.Repeat("{\"n\":1}\n\r\n", lines)), strings.NewReader("the last, without an end"))
+	input := io.MultiReader(strings.NewReader(strings.Repeat("{\"n\":1}\n\r\n", lines)), strings.NewReader(`"the last, without an end"`))
 	code := run(process{env: env, stdin: input, stdout: &out, stderr: &out}, []string{"publish", "many", "-o", "json"})
 	if n := strings.Count(out.String(), `"duplicate":false`); code != exitOK || n != lines+1 {
 		t.Errorf("%d lines were published as %d events, code %d: %.300s", lines+1, n, code, out.String())
@@ -74,10 +75,16 @@ func TestPublishLinesAsSaved(t *testing.T) {
 	}{
 		"indented": {"{\n  \"n\": 1\n}\n{\n  \"n\": 1\n}\n", "", 2},
 		"cut":      {"{\n  \"n\": 1\n}\n{\n  \"n\": 1\n", "begins in line 4", 1},
+		"cr":       {"{\"n\":1}\r{\"n\":1}\r\n{\"n\":1}\r", "", 3},
+		"first":    {"{\"n\":\n{\"n\":1}\n{\"n\":1}\n", "line 1 is not valid JSON", 2},
+		"middle":   {"{\"n\":1}\n{\"n\":1\n{\"n\":1}\n", "line 2 is not valid JSON", 2},
+		"last":     {"{\"n\":1}\n{\"n\":1}\n{\"n", "1 event not published, and 2 published", 2},
+		"headless": {"n\":1}\n{\"n\":1}\n", "line 1 is not valid JSON", 1},
+		"noise":    {"{\"n\":1}\nKilled\n{\"n\":1}\n", "line 2 is not valid JSON", 2},
 		"marked":   {"\ufeff{\"n\":1}\r\n{\"n\":1}\r\n", "", 2},
 		"utf16":    {"\xff\xfe{\x00\"\x00n\x00\"\x00:\x001\x00}\x00\r\x00\n\x00", "", 1},
 		"long":     {"{\"n\":1}\n" + long + "x\n{\"n\":1}\n", "line 2 has more than 1433600 bytes", 2},
-		"a-bit":    {"{\"n\":1}\n" + long[5:] + "\n{\"n\":1}\n", "line 2: ", 2},
+		"a-bit":    {"{\"n\":1}\n\"" + long[7:] + "\"\n{\"n\":1}\n", "line 2: ", 2},
 		"windows":  {"{\"n\":1}\nM\xfcnchen\n{\"n\":1}\n", "line 2 is not valid UTF-8", 2},
 	} {
 		var out, errs bytes.Buffer
@@ -87,6 +94,18 @@ func TestPublishLinesAsSaved(t *testing.T) {
 		}
 		if _, stdout, _ := callDRM(env, "events", topic); strings.Count(stdout, `  {"n":1}`) != c.published {
 			t.Errorf("%s: published were\n%s", topic, stdout)
+		}
+	}
+}
+
+// Text may contain lines of JSON, and lines that begin with a bracket.
+func TestPublishReadsText(t *testing.T) {
+	const input = "[info] got {\"n\":1}\n{\"n\":1}\n[1] done\n2\n}\nthe end"
+	lines := make(chan text.Line, maxBatchLines)
+	readLines(t.Context(), strings.NewReader(input), lines)
+	for want := range strings.SplitSeq(input, "\n") {
+		if got := <-lines; got.Err != nil || string(got.Text) != want {
+			t.Errorf("got %q, %v; want %q", got.Text, got.Err, want)
 		}
 	}
 }

@@ -78,8 +78,8 @@ func read(t *testing.T, in io.Reader, limit int) (all []string) {
 
 // Lines don't depend on the encoding or on how reads split the input, and an invalid line affects only itself.
 func TestLines(t *testing.T) {
-	const input = "a1\r\n\r\n" + "toolong\nü\nsix666\r\nlast"
-	want := "a1||ERROR line 3 has more than 6 bytes|ü|six666|last"
+	const input = "a1\r\n\r\n" + "toolong\nü\rsix666\r\n\r\u0085\u2028\rlast"
+	want := "a1||ERROR line 3 has more than 6 bytes|ü|six666||\u0085\u2028|last"
 	for name, b := range map[string][]byte{
 		"UTF-8":             []byte(input),
 		"UTF-8 with a mark": encodeWithBOM(t, input, unicode.UTF8BOM.NewEncoder()),

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -114,15 +113,11 @@ func (f *accessFile) current() accessState {
 // readAccessFile parses a file of lines such as "shop publish TOKEN". A word that begins with # starts a comment. It
 // returns the valid lines, and the error of the first invalid one.
 func readAccessFile(path string, log *slog.Logger) (all accessList, invalid error) {
-	raw, err := os.ReadFile(path)
+	lines, err := text.ReadLines(path)
 	if err != nil {
 		return nil, err
 	}
-	clean, err := text.UTF8(raw)
-	if err != nil {
-		return nil, fmt.Errorf("%s %w", path, err)
-	}
-	for n, line := range strings.Split(string(clean), "\n") {
+	for n, line := range lines {
 		words := strings.Fields(line)
 		if comment := slices.IndexFunc(words, isCommentStart); comment >= 0 {
 			if comment == 2 && len(words) == 3 && len(words[2]) >= minTokenLength {

@@ -14,6 +14,7 @@ func TestAccessFileAsPeopleWriteIt(t *testing.T) {
 		{"shop read " + token + " # the shop's", token, ""},
 		{"shop read " + token + "\t#since-the-new-release", token, ""},
 		{"shop read a#b'" + token, "a#b'" + token, ""},
+		{"# the shop's\rshop read " + token + "\r# the end\r\n", token, ""},
 		{"anonymous read # for the dashboard", "", ""},
 		{"shop read #by-its-certificate", "", "a comment in place of a token"},
 		{"shop read #{SHOP_DRM_TOKEN}#", "", "placeholder"},

@@ -71,15 +71,15 @@ func (d document) Parts() (parts []documentPart) {
 var flowMapping = regexp.MustCompile(`^\s*\{\s*\w+:\s`)
 
 // readDocuments returns the documents of a file. Unless isYAML is set, a file that begins with {, [, a // comment or a
-// Markdown fence is JSON. JSON is returned as it is written, also if it is invalid, so that the caller can describe the
-// error.
+// Markdown fence is JSON. JSON is returned as it is written, except for its line ends, also if it is invalid, so that
+// the caller can describe the error.
 func readDocuments(file []byte, isYAML bool) ([]document, error) {
 	clean, err := text.UTF8(file)
 	if err != nil {
 		return nil, fmt.Errorf("it %w", err)
 	}
 	if begin := bytes.TrimSpace(clean); len(begin) == 0 || !isYAML && bytes.ContainsAny(begin[:1], "{[/`") {
-		return splitJSON(clean), nil
+		return splitJSON(text.WithLF(clean)), nil
 	}
 	return convertFromYAML(string(clean))
 }

@@ -16,6 +16,7 @@ func TestReadDocuments(t *testing.T) {
 		{"JSON stays as it is", "{ \"a\" : 1.50 }\n", false, "{ \"a\" : 1.50 }\n", ""},
 		{"several of JSON", "{\"a\":1}\n{\"b\":2}\n", false, `{"a":1}|{"b":2}`, ""},
 		{"broken JSON is returned", "{\"a\":1}\n{\"b\":,}", false, "{\"a\":1}|\n{\"b\":,}", ""},
+		{"other line ends", "{\"a\":\r\"\u2028\"}\r{\"b\":\r\n2}", false, "{\"a\":\n\"\u2028\"}|{\"b\":\n2}", ""},
 		{"nothing", " \n", false, "", ""},
 		{"every digit", "id: 123456789012345678901234567890\nprice: 0.10000000000000000000001\nrate: 1.50", false, `{"id":123456789012345678901234567890,"price":0.10000000000000000000001,"rate":1.50}`, ""},
 		{"JSON types", "b: true\na: [~, 'x', \"5\", 2026-12-31, <b>, yes]", false, `{"b":true,"a":[null,"x","5","2026-12-31","<b>","yes"]}`, ""},
