@@ -43,19 +43,10 @@ type boardResponse struct {
 
 // serveBoard handles GET /v1/board. The response is meant for programs, so it isn't indented.
 func (s *server) serveBoard(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), boardTimeout)
-	defer cancel()
-	select {
-	case s.boardSlots <- struct{}{}:
-		defer func() { <-s.boardSlots }()
-	case <-ctx.Done():
-		s.writeError(w, httpError{http.StatusServiceUnavailable, "too many concurrent requests for the board; try again in a moment, or try another node"})
-		return
-	}
 	q, err := parseQuery(r, "q")
 	var response *boardResponse
 	if err == nil {
-		response, err = s.buildBoard(ctx, s.controlFor(r), maxBoardResources, q.Get("q"))
+		response, err = s.buildBoard(r.Context(), s.controlFor(r), maxBoardResources, q.Get("q"))
 	}
 	if err != nil {
 		s.writeError(w, err)

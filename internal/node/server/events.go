@@ -38,14 +38,6 @@ type receiptResponse struct {
 
 // servePublish handles POST /v1/events/{topic}. It responds after etcd has committed the events.
 func (s *server) servePublish(w http.ResponseWriter, r *http.Request) {
-	select {
-	case s.publishSlots <- struct{}{}:
-		defer func() { <-s.publishSlots }()
-	default:
-		w.Header().Set("Retry-After", "1")
-		s.writeError(w, httpError{http.StatusTooManyRequests, "too many concurrent publish requests; try again in a second, or try another node"})
-		return
-	}
 	if err := s.Control.CheckTopicRoom(r.Context(), r.PathValue("topic")); err != nil { // before the body is read
 		w.Header().Set("Retry-After", topicFullRetryAfter)
 		s.writeError(w, httpError{http.StatusTooManyRequests, err.Error()})
@@ -210,29 +202,14 @@ type eventsResponse struct {
 	Next  string         `json:"next,omitempty"`
 }
 
-// serveEvents handles GET /v1/events/{topic}. Reading etcd takes longer than a query of the loop, so it has its own
-// semaphore.
-func (s *server) serveEvents(w http.ResponseWriter, r *http.Request) {
-	select {
-	case s.eventListSlots <- struct{}{}:
-		defer func() { <-s.eventListSlots }()
-	default:
-		w.Header().Set("Retry-After", "1")
-		s.writeError(w, httpError{http.StatusTooManyRequests, "too many concurrent requests for events; try again in a second, or try another node"})
-		return
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), eventListTimeout)
-	defer cancel()
-	response, err := s.listEvents(r.WithContext(ctx))
-	if err != nil {
-		s.writeError(w, err)
-		return
-	}
-	s.writeJSON(w, http.StatusOK, response)
+// eventsHandler returns the handler of GET /v1/events/{topic}. Reading etcd takes longer than a query of the loop, so
+// it has its own limits.
+func (s *server) eventsHandler() http.HandlerFunc {
+	return s.limitHandler(maxEventLists, "requests for events", withTimeout(eventListTimeout, s.jsonHandler(s.listEvents)))
 }
 
 // listEvents returns the last events of the topic that r names, or those after a position.
-func (s *server) listEvents(r *http.Request) (*eventsResponse, error) {
+func (s *server) listEvents(r *http.Request) (any, error) {
 	q, err := parseQuery(r, "after", "limit")
 	if err != nil {
 		return nil, err

@@ -26,20 +26,12 @@ const (
 // historyHandler is jsonHandler for a function that queries the history. It limits concurrent requests, because a
 // response can be large.
 func (s *server) historyHandler(handle func(*http.Request) (any, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
-		defer cancel()
+	return s.queueHandler(s.historySlots, queryTimeout, s.jsonHandler(func(r *http.Request) (any, error) {
 		if err := s.checkHistory(); err != nil {
-			s.writeError(w, err)
-			return
+			return nil, err
 		}
-		if err := acquireSlot(ctx, s.historySlots); err != nil {
-			s.writeError(w, err)
-			return
-		}
-		defer func() { <-s.historySlots }()
-		s.jsonHandler(handle)(w, r.WithContext(ctx))
-	}
+		return handle(r)
+	}))
 }
 
 // checkHistory returns an error if the node has no history, and so no stream of changes. The web page then polls.
@@ -260,14 +252,6 @@ func (s *server) serveChanges(w http.ResponseWriter, r *http.Request) {
 	}
 	if err != nil {
 		s.writeError(w, err)
-		return
-	}
-	select {
-	case s.streamSlots <- struct{}{}:
-		defer func() { <-s.streamSlots }()
-	default:
-		w.Header().Set("Retry-After", "1")
-		s.writeError(w, httpError{http.StatusTooManyRequests, fmt.Sprintf("this node already serves %d change streams; try another node", maxStreams)})
 		return
 	}
 	setStreamHeaders(w)

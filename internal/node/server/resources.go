@@ -284,28 +284,16 @@ const defaultRates, maxRates = 1000, 1_000_000
 // activityRoutes returns the routes about the activity of running resources.
 func (s *server) activityRoutes() []route {
 	return []route{
-		{"GET", "/v1/rates", "messages, deliveries and errors per second, and backlogs, of this node's resources or of any one resource; ?resource= ?limit=", s.serveRates, permRead},
-		{"GET", "/v1/resources/{kind}/{id}/tail", "a stream of a resource's messages, from whichever node holds it (text/event-stream)", s.streamHandler(s.tailHandler()), permOperate},
+		{"GET", "/v1/rates", "messages, deliveries and errors per second, and backlogs, of this node's resources or of any one resource; ?resource= ?limit=", withTimeout(queryTimeout, s.jsonHandler(s.fetchRates)), permRead},
+		{"GET", "/v1/resources/{kind}/{id}/tail", "a stream of a resource's messages, from whichever node holds it (text/event-stream)", s.streamHandler(s.limitHandler(maxTails, "tails", s.serveTail)), permOperate},
 		{"POST", "/v1/resources/{kind}/{id}/restart", "stop a resource gracefully and start it again", s.jsonHandler(s.restartResource), permOperate},
 		{"POST", "/v1/resources/{kind}/{id}/trigger", "make an http_poll or a source poll now", s.jsonHandler(s.triggerResource), permOperate},
 	}
 }
 
-// serveRates handles GET /v1/rates.
-func (s *server) serveRates(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
-	defer cancel()
-	result, err := s.fetchRates(ctx, r)
-	if err != nil {
-		s.writeError(w, err)
-		return
-	}
-	s.writeJSON(w, http.StatusOK, result)
-}
-
 // fetchRates returns the per-second rates of this node's resources or, with ?resource=, of one resource. It forwards
 // the request if another node holds that resource.
-func (s *server) fetchRates(ctx context.Context, r *http.Request) (*rates.Report, error) {
+func (s *server) fetchRates(r *http.Request) (any, error) {
 	q, err := parseQuery(r, "resource", "limit")
 	if err != nil {
 		return nil, err
@@ -326,7 +314,7 @@ func (s *server) fetchRates(ctx context.Context, r *http.Request) (*rates.Report
 	if err != nil {
 		return nil, badRequest("resource is %q; it must be KIND/ID: %v", q.Get("resource"), err)
 	}
-	info, known, err := s.findResource(ctx, key)
+	info, known, err := s.findResource(r.Context(), key)
 	switch {
 	case err != nil:
 		return nil, err
@@ -340,7 +328,7 @@ func (s *server) fetchRates(ctx context.Context, r *http.Request) (*rates.Report
 	case info.Holder == "":
 		return nil, httpError{http.StatusServiceUnavailable, fmt.Sprintf("no node is running %s; see GET /v1/resources/%s for the reason", key, key)}
 	}
-	result, err := s.peers.Rates(ctx, holderNode(info), key, s.Node)
+	result, err := s.peers.Rates(r.Context(), holderNode(info), key, s.Node)
 	if err != nil {
 		return nil, httpError{http.StatusBadGateway, err.Error()}
 	}

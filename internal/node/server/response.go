@@ -28,7 +28,7 @@ func badRequest(format string, args ...any) httpError {
 }
 
 // writeError sends err as a JSON error response. An error without a known status is the node's own, such as a timeout
-// of its loop, and is logged and sent as 503.
+// of its loop, and is logged and sent as 503. A 429 has a Retry-After of 1 s, unless the caller has set one.
 func (s *server) writeError(w http.ResponseWriter, err error) {
 	if invalid, ok := errors.AsType[*control.InvalidSpecError](err); ok {
 		s.writeJSON(w, http.StatusUnprocessableEntity, invalidSpecResponse{invalid.Error(), invalid.Mistakes[0].Field, invalid.Mistakes})
@@ -42,6 +42,9 @@ func (s *server) writeError(w http.ResponseWriter, err error) {
 	} else if !errors.As(err, &p) {
 		s.Log.Warn("http request failed", "err", err)
 		p = httpError{http.StatusServiceUnavailable, err.Error() + "; see /readyz?verbose, or try another node"}
+	}
+	if p.status == http.StatusTooManyRequests && w.Header().Get("Retry-After") == "" {
+		w.Header().Set("Retry-After", "1")
 	}
 	s.writeJSON(w, p.status, map[string]string{"error": p.text})
 }

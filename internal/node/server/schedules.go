@@ -23,7 +23,7 @@ func (s *server) scheduleRoutes() []route {
 	return []route{
 		{"GET", schedulesPath, "the schedules, each with its next time, processes and last runs", s.loopHandler(s.listSchedules), permRead},
 		{"GET", one, "one schedule", s.scheduleHandler(func(context.Context, string) error { return nil }), permRead},
-		{"DELETE", one, "remove a schedule that no process has", s.deleteSchedule, permOperate},
+		{"DELETE", one, "remove a schedule that no process has", withTimeout(queryTimeout, s.deleteSchedule), permOperate},
 		{"POST", one + "/pause", "stop a schedule; a run in progress continues", s.scheduleHandler(setPaused(true)), permOperate},
 		{"POST", one + "/resume", "continue a paused schedule with its next time", s.scheduleHandler(setPaused(false)), permOperate},
 		{"POST", one + "/trigger", "run a schedule once, now", s.scheduleHandler(s.Control.TriggerSchedule), permOperate},
@@ -56,9 +56,7 @@ func (s *server) scheduleHandler(operate func(ctx context.Context, name string) 
 
 // deleteSchedule handles DELETE /v1/schedules/{name}.
 func (s *server) deleteSchedule(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
-	defer cancel()
-	if err := applyToSchedule(r.WithContext(ctx), s.Control.RemoveSchedule); err != nil {
+	if err := applyToSchedule(r, s.Control.RemoveSchedule); err != nil {
 		s.writeError(w, err)
 		return
 	}

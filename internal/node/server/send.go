@@ -40,14 +40,6 @@ type outgoingMessage struct {
 // serveSend handles POST /v1/resources/{kind}/{id}/send. It sends the body on the websocket, or forwards it to the
 // holder, and responds once the message is written to the connection.
 func (s *server) serveSend(w http.ResponseWriter, r *http.Request) {
-	select {
-	case s.sendSlots <- struct{}{}:
-		defer func() { <-s.sendSlots }()
-	default:
-		w.Header().Set("Retry-After", "1")
-		s.writeError(w, httpError{http.StatusTooManyRequests, "too many concurrent send requests; try again in a second"})
-		return
-	}
 	ctx, cancel := context.WithTimeout(r.Context(), forwardTimeout)
 	defer cancel()
 	m, err := readMessage(w, r)
@@ -67,7 +59,6 @@ func (s *server) serveSend(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Retry-After", "1")
 		s.writeError(w, httpError{http.StatusServiceUnavailable, fmt.Sprintf("%s is not connected; see GET /v1/resources/%s for the reason", m.key, m.key)})
 	case errors.Is(err, control.ErrBusy):
-		w.Header().Set("Retry-After", "1")
 		s.writeError(w, httpError{http.StatusTooManyRequests, fmt.Sprintf("too many messages for %s: its send_rate is exceeded", m.key)})
 	default:
 		s.writeError(w, httpError{http.StatusBadGateway, err.Error()})

@@ -113,9 +113,7 @@ func NewProbes(o Options) http.Handler {
 func newServer(o Options) *server {
 	s := &server{
 		Options:   o,
-		loopSlots: make(chan struct{}, maxLoopQueries), publishSlots: make(chan struct{}, maxPublishing),
-		sendSlots: make(chan struct{}, maxSending), eventListSlots: make(chan struct{}, maxEventLists), boardSlots: make(chan struct{}, maxBoards),
-		historySlots: make(chan struct{}, maxLoopQueries), streamSlots: make(chan struct{}, maxStreams), peers: o.Access.Caller(),
+		loopSlots: make(chan struct{}, maxLoopQueries), historySlots: make(chan struct{}, maxLoopQueries), peers: o.Access.Caller(),
 		shutdowns: shutdowns{byServer: map[*http.Server]context.Context{}},
 	}
 	for range specQueues {
@@ -177,18 +175,13 @@ func (s *server) newHandler(routes []route) http.Handler {
 
 type server struct {
 	Options
-	fullControl    *control.Client // Control with the last lines of commands; see controlFor
-	served         []route
-	probesOnly     bool          // serves only health and metrics
-	loopSlots      chan struct{} // semaphore for queries of the loop
-	publishSlots   chan struct{} // semaphore for publish requests
-	sendSlots      chan struct{} // semaphore for send requests
-	eventListSlots chan struct{} // semaphore for listings of events
-	boardSlots     chan struct{} // semaphore for building boards
-	historySlots   chan struct{} // semaphore for history requests
-	streamSlots    chan struct{} // semaphore for change streams
-	peers          *Caller       // client for other nodes
-	shutdowns      shutdowns
+	fullControl  *control.Client // Control with the last lines of commands; see controlFor
+	served       []route
+	probesOnly   bool          // serves only health and metrics
+	loopSlots    chan struct{} // semaphore for queries of the loop
+	historySlots chan struct{} // semaphore for history requests
+	peers        *Caller       // client for other nodes
+	shutdowns    shutdowns
 
 	specWrites []chan struct{} // one semaphore for each of specQueues
 }
@@ -214,10 +207,10 @@ func (s *server) routes() []route {
 		{"GET", "/-/ready", "the same, under its Prometheus name", s.serveReadiness, permNone},
 		{"GET", "/v1/openapi.json", "this API as an OpenAPI 3.1 document", s.jsonHandler(s.getOpenAPI), permRead},
 		{"GET", "/v1/cluster", "the nodes, their load, and why resources are unassigned", s.loopHandler(s.getCluster), permRead},
-		{"GET", "/v1/board", "a summary of all resources and their holders; ?q=", s.serveBoard, permRead},
+		{"GET", "/v1/board", "a summary of all resources and their holders; ?q=", s.queueHandler(make(chan struct{}, maxBoards), boardTimeout, s.serveBoard), permRead},
 		{"GET", "/v1/history", "the cluster's history, grouped by cause; ?since= ?until= ?resource= ?node= ?moves=", s.historyHandler(s.getHistory), permRead},
 		{"GET", "/v1/history/{id}", "one history entry with its moves; ?after= ?limit=", s.historyHandler(s.getHistoryEntry), permRead},
-		{"GET", "/v1/changes", "a live stream of changes (text/event-stream); ?after=", s.streamHandler(s.serveChanges), permRead},
+		{"GET", "/v1/changes", "a live stream of changes (text/event-stream); ?after=", s.streamHandler(s.limitHandler(maxStreams, "change streams", s.serveChanges)), permRead},
 		{"GET", "/v1/resources", "resources and their holders, in pages; ?kind= ?state= ?limit= ?after=", s.loopHandler(s.listResources), permRead},
 		{"GET", "/v1/resources/{kind}/{id}", "one resource: spec, holder, epoch, state, last error", s.getResource, permRead},
 		{"PUT", "/v1/resources/{kind}/{id}", "create a resource or replace its spec; If-Match, If-None-Match", s.putResource, permPut},
@@ -226,8 +219,8 @@ func (s *server) routes() []route {
 		{"POST", "/v1/resources/{kind}/{id}/pause", "stop a resource, and keep its spec and state; If-Match", s.pauseHandler(true), permOperate | permPut},
 		{"POST", "/v1/resources/{kind}/{id}/resume", "run a paused resource again; If-Match", s.pauseHandler(false), permOperate | permPut},
 		{"GET", tokenPath, "the current access token of a resource's login, and its expiry", s.serveToken, permToken},
-		{"GET", "/v1/events/{topic}", "the last events of a topic, or those after a position; ?after= ?limit=", s.serveEvents, permRead},
-		{"POST", "/v1/events/{topic}", "publish an event, or a batch of CloudEvents; responds once etcd has stored it", s.servePublish, permPublish},
+		{"GET", "/v1/events/{topic}", "the last events of a topic, or those after a position; ?after= ?limit=", s.eventsHandler(), permRead},
+		{"POST", "/v1/events/{topic}", "publish an event, or a batch of CloudEvents; responds once etcd has stored it", s.limitHandler(maxPublishing, "publish requests", s.servePublish), permPublish},
 		{"GET", "/v1/resources/{kind}/{id}/explain", "explain a resource's placement, node by node", s.loopHandler(s.explainPlacement), permRead},
 		{"POST", "/v1/nodes/{node}/cordon", "stop assigning resources to a node; it keeps those that it holds", s.loopHandler(s.cordonNode), permOperate},
 		{"POST", "/v1/nodes/{node}/drain", "move all resources off a node, or preview where they would go", s.loopHandler(s.drainNode), permOperate},
@@ -240,7 +233,7 @@ func (s *server) routes() []route {
 	}
 	if s.Send != nil {
 		routes = append(routes, route{
-			"POST", "/v1/resources/{kind}/{id}/send", "send the body as a message on a websocket; responds once it is written to the connection", s.serveSend, permOperate,
+			"POST", "/v1/resources/{kind}/{id}/send", "send the body as a message on a websocket; responds once it is written to the connection", s.limitHandler(maxSending, "send requests", s.serveSend), permOperate,
 		})
 	}
 	for _, r := range s.ExtraRoutes {
@@ -256,20 +249,42 @@ func (s *server) routes() []route {
 // loopHandler returns a handler that calls handle with a loop slot and queryTimeout, and sends its result or error as
 // JSON.
 func (s *server) loopHandler(handle func(*http.Request) (any, error)) http.HandlerFunc {
+	return s.queueHandler(s.loopSlots, queryTimeout, s.jsonHandler(handle))
+}
+
+// queueHandler returns a handler that waits for one of slots, and calls serve. timeout includes the wait.
+func (s *server) queueHandler(slots chan struct{}, timeout time.Duration, serve http.HandlerFunc) http.HandlerFunc {
+	return withTimeout(timeout, func(w http.ResponseWriter, r *http.Request) {
+		if err := acquireSlot(r.Context(), slots); err != nil {
+			s.writeError(w, err)
+			return
+		}
+		defer func() { <-slots }()
+		serve(w, r)
+	})
+}
+
+// limitHandler returns a handler that calls serve for at most limit requests at a time, and responds with 429 to the
+// others. name is what the error calls the requests.
+func (s *server) limitHandler(limit int, name string, serve http.HandlerFunc) http.HandlerFunc {
+	slots := make(chan struct{}, limit)
 	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
+		select {
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
+			serve(w, r)
+		default:
+			s.writeError(w, httpError{http.StatusTooManyRequests, "too many concurrent " + name + "; try again in a second, or try another node"})
+		}
+	}
+}
+
+// withTimeout returns a handler that calls serve with a context that ends after timeout.
+func withTimeout(timeout time.Duration, serve http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), timeout)
 		defer cancel()
-		if err := s.acquireLoopSlot(ctx); err != nil {
-			s.writeError(w, err)
-			return
-		}
-		defer s.releaseLoopSlot()
-		value, err := handle(r.WithContext(ctx))
-		if err != nil {
-			s.writeError(w, err)
-			return
-		}
-		s.writeJSON(w, http.StatusOK, value)
+		serve(w, r.WithContext(ctx))
 	}
 }
 
@@ -319,8 +334,8 @@ func Key(r *http.Request) (cluster.Key, error) {
 	return key, nil
 }
 
-// jsonHandler returns a handler that sends the result of handle as JSON. It maps cluster.ErrNoResource to 404, and adds
-// Retry-After to a 429. writeTimeout begins when handle returns, so handle must limit its own waits.
+// jsonHandler returns a handler that sends the result of handle as JSON. It maps cluster.ErrNoResource to 404.
+// writeTimeout begins when handle returns, so handle must limit its own waits.
 func (s *server) jsonHandler(handle func(*http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		response := http.NewResponseController(w)
@@ -331,9 +346,6 @@ func (s *server) jsonHandler(handle func(*http.Request) (any, error)) http.Handl
 			if key, keyErr := Key(r); keyErr == nil {
 				err = s.resourceNotFound(key)
 			}
-		}
-		if status, ok := StatusOf(err); ok && status == http.StatusTooManyRequests {
-			w.Header().Set("Retry-After", "1")
 		}
 		if err != nil {
 			s.writeError(w, err)

@@ -31,7 +31,7 @@ func (s *server) putResource(w http.ResponseWriter, r *http.Request) {
 	spec, err := readSpec(w, r)
 	var result control.PutResult
 	if err == nil {
-		err = s.queueSpecWrite(w, r, func(ctx context.Context, key cluster.Key) (err error) {
+		err = s.queueSpecWrite(r, func(ctx context.Context, key cluster.Key) (err error) {
 			result, err = s.Control.PutIf(ctx, key, spec, precondition(r))
 			return err
 		})
@@ -50,7 +50,7 @@ func (s *server) putResource(w http.ResponseWriter, r *http.Request) {
 
 // deleteResource handles DELETE of a resource, which also removes its saved values.
 func (s *server) deleteResource(w http.ResponseWriter, r *http.Request) {
-	err := s.queueSpecWrite(w, r, func(ctx context.Context, key cluster.Key) error {
+	err := s.queueSpecWrite(r, func(ctx context.Context, key cluster.Key) error {
 		return s.Control.RemoveIf(ctx, key, precondition(r))
 	})
 	if err != nil {
@@ -64,7 +64,7 @@ func (s *server) deleteResource(w http.ResponseWriter, r *http.Request) {
 func (s *server) pauseHandler(paused bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var result control.PutResult
-		err := s.queueSpecWrite(w, r, func(ctx context.Context, key cluster.Key) (err error) {
+		err := s.queueSpecWrite(r, func(ctx context.Context, key cluster.Key) (err error) {
 			result, err = s.Control.SetPausedIf(ctx, key, paused, precondition(r))
 			return err
 		})
@@ -79,7 +79,7 @@ func (s *server) pauseHandler(paused bool) http.HandlerFunc {
 
 // queueSpecWrite waits in the queue of the resource that r names, and then calls write. It returns a 429 error if the
 // wait times out, and a 404 error for cluster.ErrNoResource.
-func (s *server) queueSpecWrite(w http.ResponseWriter, r *http.Request, write func(context.Context, cluster.Key) error) error {
+func (s *server) queueSpecWrite(r *http.Request, write func(context.Context, cluster.Key) error) error {
 	key, err := keyWithoutQuery(r)
 	if err != nil {
 		return err
@@ -88,7 +88,6 @@ func (s *server) queueSpecWrite(w http.ResponseWriter, r *http.Request, write fu
 	waiting, stop := context.WithTimeout(r.Context(), specQueueTimeout)
 	defer stop()
 	if acquireSlot(waiting, queue) != nil {
-		w.Header().Set("Retry-After", "1")
 		return httpError{http.StatusTooManyRequests, "too many writes are waiting for etcd; nothing was changed, try again"}
 	}
 	defer func() { <-queue }()

@@ -21,34 +21,23 @@ import (
 // maxTails is the number of tails that a node serves at a time.
 const maxTails = 32
 
-// tailHandler returns the handler that streams the messages of a resource as server-sent events.
-func (s *server) tailHandler() http.HandlerFunc {
-	slots := make(chan struct{}, maxTails)
-	return func(w http.ResponseWriter, r *http.Request) {
-		key, err := s.checkTail(r)
-		if err != nil {
-			s.writeError(w, err)
-			return
-		}
-		select {
-		case slots <- struct{}{}:
-			defer func() { <-slots }()
-		default:
-			w.Header().Set("Retry-After", "1")
-			s.writeError(w, httpError{http.StatusTooManyRequests, fmt.Sprintf("this node serves %d tails already", maxTails)})
-			return
-		}
-		ctx, emit := r.Context(), startTailStream(w)
-		switch {
-		case r.Method == http.MethodHead:
-		case r.Header.Get(forwardedByHeader) != "": // the caller follows the resource across moves itself
-			err = s.tailLocally(ctx, key, emit)
-		default:
-			err = s.newTail(key).Run(ctx, emit)
-		}
-		if err != nil && ctx.Err() == nil {
-			_ = emit([]TailEvent{{Type: tailEnd, Detail: err.Error()}}) // the client may be gone
-		}
+// serveTail streams the messages of a resource as server-sent events.
+func (s *server) serveTail(w http.ResponseWriter, r *http.Request) {
+	key, err := s.checkTail(r)
+	if err != nil {
+		s.writeError(w, err)
+		return
+	}
+	ctx, emit := r.Context(), startTailStream(w)
+	switch {
+	case r.Method == http.MethodHead:
+	case r.Header.Get(forwardedByHeader) != "": // the caller follows the resource across moves itself
+		err = s.tailLocally(ctx, key, emit)
+	default:
+		err = s.newTail(key).Run(ctx, emit)
+	}
+	if err != nil && ctx.Err() == nil {
+		_ = emit([]TailEvent{{Type: tailEnd, Detail: err.Error()}}) // the client may be gone
 	}
 }
 
