@@ -36,15 +36,7 @@ func newDescribe(p process) *cobra.Command {
 			"For schedule/NAME, show the schedule's next time, processes and last 20 runs.",
 		Example: "  drm describe webhook/shop\n  drm describe schedule/backup",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			key, err := o.parseKey(args[0])
-			if err != nil {
-				return err
-			}
-			return o.withEtcd(func(ctx context.Context) error {
-				return o.dispatchKey(o.describe, o.describeSchedule, o.warnOfHidden)(ctx, key)
-			})
-		},
+		RunE:    o.forEachKey(o.dispatchKey(o.describe, o.describeSchedule, o.warnOfHidden)),
 	}
 	o.operator.defineFlags(cmd.Flags())
 	o.defineOutputFlag(cmd.Flags())
@@ -202,13 +194,7 @@ func newExplain(p process) *cobra.Command {
 			"placement plan from the state in etcd, and shows for each node whether it could hold the resource.",
 		Example: "  drm explain websocket/btc",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			key, err := o.parseKey(args[0])
-			if err != nil {
-				return err
-			}
-			return o.withEtcd(func(ctx context.Context) error { return o.explain(ctx, key) })
-		},
+		RunE:    o.forEachKey(o.explain),
 	}
 	o.defineFlags(cmd.Flags())
 	o.defineOutputFlag(cmd.Flags())

@@ -43,18 +43,12 @@ func newTail(p process) *cobra.Command {
 			"The command connects to the holder's --listen address, and needs the operate permission there.",
 		Example: "  drm tail websocket/trades\n  drm tail websocket/trades --limit 10 -o json | jq .time",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			key, err := o.parseKey(args[0])
-			if err != nil {
+		RunE: o.forEachKey(func(ctx context.Context, key cluster.Key) error {
+			if err := o.followResource(ctx, key); ctx.Err() == nil && !errors.Is(err, errLimitReached) {
 				return err
 			}
-			return o.withEtcd(func(ctx context.Context) error {
-				if err := o.followResource(ctx, key); ctx.Err() == nil && !errors.Is(err, errLimitReached) {
-					return err
-				}
-				return nil
-			})
-		},
+			return nil
+		}),
 	}
 	o.operator.defineFlags(cmd.Flags())
 	o.defineOutputFlag(cmd.Flags())

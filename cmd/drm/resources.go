@@ -95,13 +95,7 @@ func newEdit(p process) *cobra.Command {
 			"changed it in the meantime, the editor is reopened with the reason at the top. To cancel, save the\n" +
 			"file unchanged or empty.",
 		Args: cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			key, err := o.parseKey(args[0])
-			if err != nil {
-				return err
-			}
-			return o.withEtcd(func(ctx context.Context) error { return o.edit(ctx, key) })
-		},
+		RunE: o.forEachKey(o.edit),
 	}
 	o.defineFlags(cmd.Flags())
 	return cmd
