@@ -135,7 +135,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 	}
 	p.feed = pipeline.Open(ctx, r.env, c, pipeline.Config{
 		Sink: s.Sink, Notify: s.Notify, EmitGaps: s.EmitGaps, Rules: s.Control, Replays: true, QuotesText: true, HasGrace: true,
-		Address:      slog.String("url", s.Secrets.RedactURL(s.URL)),
+		Address:      slog.String("url", s.RedactURL(s.URL.Outline)),
 		IsReplaySure: func() bool { return s.isStream() || !s.Cursor.Extract.Empty() },
 	})
 	p.store.feed, p.stream, p.nameWarning = p.feed, p.newStream(c), CheckEventNames(c.Spec)

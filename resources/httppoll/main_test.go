@@ -132,7 +132,7 @@ func pollOnce(h *poller) error { return h.loop.Poll(h.poll) }
 
 // endCooldown ends the wait after a 429.
 func (r *rig) endCooldown(h *poller) {
-	r.env.Budgets.Cooldowns.End(httpx.HostOf(h.spec.URL), h.feed.Tokens.Secrets.HashCredentials())
+	r.env.Budgets.Cooldowns.End(httpx.HostOf(h.spec.URL.Outline), h.feed.Tokens.Secrets.HashCredentials())
 }
 
 // expectState checks the state of a resource and that its error contains wantText.

@@ -120,7 +120,7 @@ func (r *round) mayListMoreLeftovers() bool {
 // newFailure returns the *pipeline.Failure for a response that can't be used.
 func (s *spec) newFailure(a *polling.Answer, err error) error {
 	return &pipeline.Failure{
-		State: control.StateBackingOff, MinDelay: a.Asked, Err: fmt.Errorf("poll %s: %w", s.Secrets.RedactURL(a.URL.String()), err),
+		State: control.StateBackingOff, MinDelay: a.Asked, Err: fmt.Errorf("poll %s: %w", s.RedactURL(a.URL.String()), err),
 	}
 }
 

@@ -93,7 +93,7 @@ func (r *record) setRequest(s *spec, asked string) {
 	if s.Headers.Uses("cursor") {
 		asked += "\n" + r.Cursor
 	}
-	now, subject := s.hashPollSettings(asked), s.hashPollSettings(s.writtenURL+s.describeQuery())
+	now, subject := s.hashPollSettings(asked), s.hashPollSettings(s.WrittenURL+s.describeQuery())
 	if r.Asked != now {
 		if r.Subject != subject && r.Stream.Request == "" { // otherwise newStream decides
 			r.EventID = ""

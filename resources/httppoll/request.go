@@ -9,6 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/paging"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 )
 
 // requestBody is the "body" field: a string, or a JSON object or list.
@@ -35,8 +36,8 @@ func (b *requestBody) UnmarshalJSON(raw []byte) error {
 
 // checkRequest compiles and validates the requests.
 func (s *spec) checkRequest() error {
-	s.writtenURL, s.Spec.Body, s.ignoredText = s.URL, s.Body.text, fmt.Sprint(s.HashIgnore)
-	s.requests = paging.Plan{Request: &s.Spec, Query: s.Query, Headers: s.Headers, Body: s.Body.template, CursorParam: s.Cursor.Param}
+	s.Spec.Body, s.ignoredText = s.Body.text, fmt.Sprint(s.HashIgnore)
+	s.requests = paging.Plan{Request: &s.Spec, Query: s.Query, Body: s.Body.template, CursorParam: s.Cursor.Param}
 	return s.Pagination.Compile(&s.requests)
 }
 
@@ -46,12 +47,12 @@ func (s *spec) describeQuery() string {
 	if len(s.Query) == 0 {
 		return ""
 	}
-	if _, err := s.Body.template.Fill(paging.Env{}, s.Secrets); err != nil {
+	if _, err := s.Body.template.Fill(polling.Env{}, s.Secrets); err != nil {
 		return ""
 	}
 	query, size := url.Values{}, 0
 	for name, t := range s.Query {
-		switch value, err := t.Fill(paging.Env{}, s.Secrets); {
+		switch value, err := t.Fill(polling.Env{}, s.Secrets); {
 		case err != nil, size+len(value) > expr.MaxHeadBytes:
 			return ""
 		case value != "":

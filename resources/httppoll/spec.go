@@ -13,7 +13,6 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/notice"
 	"github.com/drm-cluster/drm/resources/internal/paging"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
-	"github.com/drm-cluster/drm/resources/internal/placeholder"
 	"github.com/drm-cluster/drm/resources/internal/polling"
 	"github.com/drm-cluster/drm/resources/internal/relink"
 	"github.com/drm-cluster/drm/resources/internal/sink"
@@ -36,8 +35,7 @@ type spec struct {
 
 	pipeline.ItemRules[itemEnv]
 
-	Headers placeholder.Headers[paging.Env] `json:"headers"`
-	Body    requestBody                     `json:"body"` // for a POST
+	Body requestBody `json:"body"` // for a POST
 	// query parameters to add to the URL
 	Query   map[string]paging.Template `json:"query"`
 	Format  string                     `json:"format" oneof:"json jsonl xml csv"` // how the body is parsed
@@ -61,7 +59,6 @@ type spec struct {
 	EmitGaps     bool        `json:"emit_gaps"`
 	Notify       notice.Spec `json:"notify"`
 
-	writtenURL    string // URL is its outline
 	ignoredText   string // HashIgnore as it enters hashPollSettings
 	streamSubject string // a hash of the request without its credentials, so that a new token keeps a stream's position
 	requests      paging.Plan

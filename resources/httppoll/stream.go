@@ -37,7 +37,7 @@ type streamRecord struct {
 
 // hashRequest identifies the request of a spec, with the credentials in it. Edits of other fields keep a stream's position.
 func (s *spec) hashRequest() string {
-	return shortHash(s.writtenURL, s.describeQuery(), s.Method, s.Body.text)
+	return shortHash(s.WrittenURL, s.describeQuery(), s.Method, s.Body.text)
 }
 
 // checkStreamFields returns an error if the spec has fields that can't apply to a stream.

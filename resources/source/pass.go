@@ -90,7 +90,7 @@ func (rc *reconciler) readPage(list *pass, mayRepeat bool) (more bool, err error
 	}
 	if more, err = list.addPage(rc.spec, a, bodySum); err != nil {
 		list.pager.Token.Suspect(rc.ctx) // the body may say that the session has ended
-		return false, rc.newFailure("poll "+httpx.RedactURL(rc.spec.URL), err)
+		return false, rc.newFailure("poll "+httpx.RedactURL(rc.spec.URL.Outline), err)
 	}
 	list.sum, list.validators, list.failures = sum, a.Validators, 0
 	return more, nil

@@ -29,9 +29,8 @@ type spec struct {
 	cluster.Shared
 	polling.Spec
 
-	// Headers and Body replace the fields of polling.Spec, because they may have placeholders.
-	Headers placeholder.Headers[paging.Env] `json:"headers"`
-	Body    string                          `json:"body" holes:"filled"`
+	// Body replaces the field of polling.Spec, because it may have placeholders.
+	Body string `json:"body" holes:"filled"`
 
 	Query      map[string]paging.Template `json:"query"`
 	Pagination paging.Spec[pageEnv]       `json:"pagination"`
@@ -86,8 +85,8 @@ func (r *Runner) readSpec(raw []byte) (*spec, error) {
 
 // checkRequest compiles and validates the requests.
 func (s *spec) checkRequest() error {
-	body, bodyErr := placeholder.ParseText[paging.Env]("body", s.Body)
-	s.Spec.Body, s.requests = s.Body, paging.Plan{Request: &s.Spec, Query: s.Query, Headers: s.Headers, Body: body}
+	body, bodyErr := placeholder.ParseText[polling.Env]("body", s.Body)
+	s.Spec.Body, s.requests = s.Body, paging.Plan{Request: &s.Spec, Query: s.Query, Body: body}
 	err := s.Pagination.Compile(&s.requests)
 	endsEarly := s.Pagination.Type == paging.ByPage && s.Pagination.Next.Empty() && strings.Contains(s.Items.String(), "filter")
 	return errors.Join(bodyErr, err,

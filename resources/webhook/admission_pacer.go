@@ -56,7 +56,7 @@ const maxBlindWait = time.Hour
 
 func newPacer(s *spec) pacer {
 	p := pacer{
-		breaker: s.Breaker, host: httpx.HostOf(s.URL),
+		breaker: s.Breaker, host: httpx.HostOf(s.URL.Outline),
 		maxIdle: time.Duration(s.Disable.FailingFor) / 10, retriesDoubt: s.chooseDoubtPolicy() == doubtRetry,
 	}
 	if perSecond := s.RateLimit.Rate.PerSecond(); perSecond > 0 {

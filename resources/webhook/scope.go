@@ -36,7 +36,7 @@ type scope struct {
 
 // runLogger returns a logger with the attributes that identify the run.
 func (sc *scope) runLogger() *slog.Logger {
-	return sc.env.Log.With("kind", Kind, "resource", sc.claim.Key.ID, "epoch", sc.claim.Epoch, "url", httpx.RedactURL(sc.spec.URL))
+	return sc.env.Log.With("kind", Kind, "resource", sc.claim.Key.ID, "epoch", sc.claim.Epoch, "url", httpx.RedactURL(sc.spec.URL.Outline))
 }
 
 // loadEvent returns the event of d for an attempt or a probe. An event that is still in memory was selected by this

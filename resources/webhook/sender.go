@@ -18,6 +18,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/kindenv"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
@@ -105,22 +106,22 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64, b
 	return o
 }
 
-// ask fills in the placeholders of a request without a body, and sends it with the headers h. In the URL, {id} is
-// replaced by the id of the event, if there is one.
-func (s *sender) ask(ctx context.Context, method string, t *target, event exprEnv, h http.Header) (*httpclient.Answer, error) {
+// ask fills in the placeholders of u and own, and sends a request without a body, with the headers h. In the URL, {id}
+// is replaced by the id of the event, if there is one.
+func (s *sender) ask(ctx context.Context, method string, u placeholder.URL[requestEnv], own placeholder.Headers[requestEnv], event exprEnv, h http.Header) (*httpclient.Answer, error) {
 	_, token, err := s.poster.Authorize(ctx)
 	if err != nil {
-		return nil, &httpclient.Error{URL: httpx.RedactURL(t.Outline), Err: err}
+		return nil, &httpclient.Error{URL: httpx.RedactURL(u.Outline), Err: err}
 	}
 	f := s.spec.newFiller(event, token.Value, s.secrets)
-	to, err := f.FillURL(t.Outline, t.URL)
+	to, err := f.FillURL(u)
 	if err != nil {
 		return nil, err
 	}
 	if event.ID != "" {
 		to = strings.ReplaceAll(to, "{id}", event.ID)
 	}
-	if err := f.FillHeaders(t.Headers, h, method, to, nil); err != nil {
+	if err := f.FillHeaders(own, h, method, to, nil); err != nil {
 		return nil, err
 	}
 	return s.poster.Ask(ctx, method, to, h)
@@ -134,21 +135,18 @@ func (s *sender) withTimeout(ctx context.Context) (context.Context, context.Canc
 
 // setCommonHeaders sets the headers of every request: user agent, fencing token, trace context and origin.
 func (s *sender) setCommonHeaders(h http.Header, trace string, epoch int64) {
-	s.setDefaultAgent(h, &s.spec.Target)
+	s.setDefaultAgent(h, s.spec.Headers)
 	h.Set(headerFence, strconv.FormatInt(epoch, 10))
 	h.Set(headerTrace, newTraceparent(trace))
 	s.setOriginHeader(h)
 }
 
-// setDefaultAgent sets drm's User-Agent in h, unless the target has a fixed one, which h would override. A User-Agent
+// setDefaultAgent sets drm's User-Agent in h, unless own has a fixed one, which h would override. A User-Agent
 // with placeholders is filled in later, and replaces drm's.
-func (s *sender) setDefaultAgent(h http.Header, to *httpclient.Target) {
-	for name := range to.Headers {
-		if strings.EqualFold(name, "User-Agent") {
-			return
-		}
+func (s *sender) setDefaultAgent(h http.Header, own placeholder.Headers[requestEnv]) {
+	if !own.HasFixed("User-Agent") {
+		h.Set("User-Agent", s.env.Agent)
 	}
-	h.Set("User-Agent", s.env.Agent)
 }
 
 // classifyResponse converts the receiver's response to an outcome.
@@ -168,7 +166,7 @@ func (s *sender) classifyResponse(a *httpclient.Answer) outcome {
 		o.verdict = inDoubt
 	}
 	o.retryAfter = httpx.RetryAfter(a.Header, time.Now(), time.Duration(s.spec.Retry.RetryAfterMax))
-	o.err = fmt.Errorf("call %s: the receiver answered %d %s", httpx.RedactURL(s.spec.URL), a.Status, http.StatusText(a.Status))
+	o.err = fmt.Errorf("call %s: the receiver answered %d %s", httpx.RedactURL(s.spec.URL.Outline), a.Status, http.StatusText(a.Status))
 	switch location := a.Header.Get("Location"); {
 	case a.Unclear != nil:
 		o.err = fmt.Errorf("%w: %w", o.err, a.Unclear)
@@ -200,14 +198,14 @@ func (s *sender) logIn(ctx context.Context) error {
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 	if _, _, err := s.poster.Authorize(ctx); err != nil {
-		return truncateError(s.secrets.HideError(&httpclient.Error{URL: s.spec.Secrets.RedactURL(s.spec.URL), Err: err}))
+		return truncateError(s.secrets.HideError(&httpclient.Error{URL: s.spec.RedactURL(s.spec.URL.Outline), Err: err}))
 	}
 	return nil
 }
 
 // setOriginHeader sets WebHook-Request-Origin if the spec uses validation and does not set that header itself.
 func (s *sender) setOriginHeader(h http.Header) {
-	if s.spec.Validate != validateNone && !s.spec.Target.Headers.Has(headerOrigin) {
+	if s.spec.Validate != validateNone && !s.spec.Headers.HasFixed(headerOrigin) {
 		h.Set(headerOrigin, s.env.Origin)
 	}
 }

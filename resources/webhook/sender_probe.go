@@ -30,7 +30,7 @@ func (s *sender) probe(ctx context.Context, e events.Event, epoch int64) (probeR
 	defer cancel()
 	h := http.Header{}
 	s.setCommonHeaders(h, e.Extensions["traceparent"], epoch)
-	response, err := s.ask(ctx, http.MethodGet, &s.spec.probes, newExprEnv(&e), h)
+	response, err := s.ask(ctx, http.MethodGet, s.spec.probeURL, s.spec.Headers, newExprEnv(&e), h)
 	switch {
 	case err != nil:
 		return probeUnknown, fmt.Errorf("probe %s: %w", e.ID, err)
@@ -40,7 +40,7 @@ func (s *sender) probe(ctx context.Context, e events.Event, epoch int64) (probeR
 		return probeUnseen, nil
 	}
 	return probeUnknown, fmt.Errorf("probe %s: %s answered %d %s, which is neither in probe.seen nor in probe.unseen",
-		e.ID, httpx.RedactURL(strings.ReplaceAll(s.spec.Probe.URL, "{id}", e.ID)), response.Status, http.StatusText(response.Status))
+		e.ID, httpx.RedactURL(strings.ReplaceAll(s.spec.probeURL.Outline, "{id}", e.ID)), response.Status, http.StatusText(response.Status))
 }
 
 // validate performs the validation handshake with an OPTIONS request. It returns the minimum interval between requests
@@ -48,17 +48,14 @@ func (s *sender) probe(ctx context.Context, e events.Event, epoch int64) (probeR
 func (s *sender) validate(ctx context.Context, epoch int64) (time.Duration, error) {
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
-	own, err := s.spec.Target.Headers.Read()
+	own, err := s.spec.Headers.Read(0)
 	if err != nil {
 		return 0, fmt.Errorf("validate receiver: %w", err)
 	}
 	origin := cmp.Or(own.Get(headerOrigin), s.env.Origin)
-	h, to := http.Header{}, s.spec.deliveries
+	h := http.Header{}
 	s.setCommonHeaders(h, "", epoch)
-	if to.Headers = s.spec.listEventlessHeaders(); s.spec.urlVaries {
-		to.URL = nil // the outline of the URL is called, which has no values of an event
-	}
-	response, err := s.ask(ctx, http.MethodOptions, &to, exprEnv{}, h)
+	response, err := s.ask(ctx, http.MethodOptions, s.spec.URL, s.spec.listEventlessHeaders(), exprEnv{}, h)
 	if err != nil {
 		return 0, fmt.Errorf("validate receiver: %w", err)
 	}

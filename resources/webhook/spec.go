@@ -51,15 +51,13 @@ const (
 // spec is the configuration of a webhook. Omitted fields have the values of defaultSpec.
 type spec struct {
 	cluster.Shared
+	placeholder.Request[requestEnv]
 	httpclient.Target
 	expr.Shape[exprEnv]
 
-	// Headers replaces the field of httpclient.Target, because its values may be templates.
-	Headers placeholder.Headers[requestEnv] `json:"headers"`
-
-	// The templates for url, probe.url and dead_letter.url. After the checks, those fields hold only outlines.
-	deliveries, probes, copies target
-	urlVaries                  bool // the url depends on the event
+	probeURL  placeholder.URL[requestEnv]
+	copies    *placeholder.Request[requestEnv] // to dead_letter.url; nil without one
+	urlVaries bool                             // the url depends on the event
 
 	parseShared func(*events.Event) any // returns the data for the filter from the node's parseCache; nil outside a run
 
@@ -253,20 +251,16 @@ func (s *spec) checkInDoubtStatus() error {
 }
 
 // checkProbe validates probe.url, which is required if in_doubt is "probe" and not allowed otherwise.
-func (s *spec) checkProbe() (err error) {
-	s.probes, err = placeholder.ParseTarget("probe.url", s.Probe.URL, s.Headers, s.Secrets, s.Auth.NeedsToken())
-	s.Probe.URL = s.probes.Outline
-	switch {
-	case err != nil:
-		return err
-	case s.InDoubt != doubtProbe && s.Probe.URL != "":
-		return specs.Wrong("probe.url", `is given, but in_doubt is not "probe"`)
-	case s.InDoubt != doubtProbe:
-		return nil
-	case !strings.Contains(s.Probe.URL, "{id}") && !s.probes.URL.Uses("id"):
-		return specs.Wrong("probe.url", `has no {id}, which stands for the event's id; give it https://host/path/{id}`)
-	}
-	return s.CheckURL(&s.Network, "probe.url", strings.ReplaceAll(s.Probe.URL, "{id}", "id"))
+func (s *spec) checkProbe() error {
+	return s.probeURL.Compile("probe.url", s.Probe.URL, s.Secrets, s.Auth.NeedsToken(), func(field, plain string) error {
+		switch {
+		case s.InDoubt != doubtProbe:
+			return specs.WrongIf(plain != "", field, `is given, but in_doubt is not "probe"`)
+		case !strings.Contains(s.probeURL.Outline, "{id}") && !s.probeURL.Template.Uses("id"):
+			return specs.Wrong(field, `has no {id}, which stands for the event's id; give it https://host/path/{id}`)
+		}
+		return s.Network.CheckURL(field, strings.ReplaceAll(plain, "{id}", "id"))
+	})
 }
 
 // exprEnv holds the variables that the expressions of a spec can use.
@@ -379,8 +373,8 @@ func (s *spec) checkNotices() error {
 
 // copiesToReceiver reports whether dead_letter.url has the same origin as the webhook's receiver.
 func (s *spec) copiesToReceiver() bool {
-	own, err := url.Parse(s.URL)
-	to, copyErr := url.Parse(s.DeadLetter.URL)
+	own, err := url.Parse(s.URL.Outline)
+	to, copyErr := url.Parse(s.copies.URL.Outline)
 	return err == nil && copyErr == nil && httpclient.SameOrigin(own, to)
 }
 
@@ -391,7 +385,7 @@ func (s *spec) copyTarget() httpclient.Target {
 	if s.copiesToReceiver() {
 		target.Endpoint = s.Endpoint
 	}
-	target.URL, target.Signing = s.DeadLetter.URL, s.Signing
+	target.Description, target.Signing = s.copies, s.Signing
 	return target
 }
 

@@ -50,10 +50,10 @@ func (s *spec) buildRequest(e events.Event, hidden *secrets.Set) (m httpclient.M
 		return m, fmt.Errorf("build payload: %w", err)
 	case s.MaxPayload > 0 && len(m.Body) > int(s.MaxPayload):
 		return m, fmt.Errorf("build payload: the body has %d bytes; max_payload allows %d", len(m.Body), s.MaxPayload)
-	case s.Target.Headers.Has("Content-Type"):
+	case s.Headers.Has("Content-Type"):
 		m.Header.Del("Content-Type")
 	}
-	if body := m.Body; s.deliveries.JoinTemplates() != nil {
+	if body := m.Body; !s.IsFixed() {
 		event := values()
 		m.Fill = func(h http.Header, token string) (string, error) {
 			return s.fillDelivery(s.newFiller(event, token, hidden), h, body)

@@ -23,7 +23,6 @@ type requestEnv struct {
 
 type (
 	template = placeholder.Template[requestEnv]
-	target   = placeholder.Target[requestEnv]
 	filler   = placeholder.Filler[requestEnv]
 )
 
@@ -37,34 +36,24 @@ func usesEvent(t template) bool {
 	return false
 }
 
-// checkTarget compiles the templates in url and headers, and checks the target. It leaves in s.Target the parts that
-// are the same for every request: the url has an asterisk for each expression, and the headers have no templates.
-func (s *spec) checkTarget() (err error) {
-	s.deliveries, err = placeholder.ParseTarget("url", s.URL, s.Headers, s.Secrets, s.Auth.NeedsToken())
-	s.URL, s.urlVaries = s.deliveries.Outline, usesEvent(s.deliveries.URL)
-	if err != nil {
-		return err
-	}
-	s.Target.Headers = s.Headers.ListFixed()
-	err = s.Target.Check(&s.Network, s.reservedHeaders()...)
-	maps.DeleteFunc(s.Target.Headers, func(name string, _ specs.Secret) bool { return s.Headers[name].Template != nil })
-	return errors.Join(err, s.Headers.Check("headers", s.Secrets), s.Headers.CheckToken("headers", s.Auth.NeedsToken()))
+// checkTarget compiles and validates the request of a delivery.
+func (s *spec) checkTarget() error {
+	err := s.Target.Check(&s.Request, &s.Network, s.reservedHeaders()...)
+	s.urlVaries = usesEvent(s.URL.Template)
+	return err
 }
 
-// checkCopyURL compiles and validates dead_letter.url.
-func (s *spec) checkCopyURL() (err error) {
+// checkCopyURL compiles and validates dead_letter.url. Only a copy to the receiver has its headers and its token.
+func (s *spec) checkCopyURL() error {
 	const field = "dead_letter.url"
-	s.copies.Outline, s.copies.URL, err = placeholder.ParseURL[requestEnv](field, s.DeadLetter.URL, s.Secrets)
-	if err != nil {
-		return err
-	}
-	s.DeadLetter.URL = s.copies.Outline
+	s.copies = &placeholder.Request[requestEnv]{Secrets: s.Secrets}
+	err := s.copies.URL.Compile(field, s.DeadLetter.URL, s.Secrets, true, s.Network.CheckURL) // the token is checked below
 	if s.copiesToReceiver() {
 		s.copies.Headers = s.listEventlessHeaders()
 	}
-	return errors.Join(s.CheckURL(&s.Network, field, s.DeadLetter.URL),
-		placeholder.CheckToken(field, s.copies.URL, s.copiesToReceiver() && s.Auth.NeedsToken()),
-		specs.WrongIf(usesEvent(s.copies.URL), field, "has a ${…} from the event; this field has secret, token and request.time"))
+	return errors.Join(err,
+		placeholder.CheckToken(field, s.copies.URL.Template, s.copiesToReceiver() && s.Auth.NeedsToken()),
+		specs.WrongIf(usesEvent(s.copies.URL.Template), field, "has a ${…} from the event; this field has secret, token and request.time"))
 }
 
 // listEventlessHeaders returns the headers that don't depend on an event, for the requests that have none.
@@ -89,11 +78,14 @@ type eventError struct{ error }
 // if a placeholder fails on the event. An unreadable secret or a malformed key concerns all events, and must not turn
 // them into dead letters.
 func (s *spec) fillDelivery(f filler, h http.Header, body []byte) (string, error) {
-	to, err := f.FillTarget(&s.deliveries, h, s.Method, body)
+	to, err := f.FillRequest(&s.Request, h, s.Method, body)
 	if err == nil {
 		return to, nil
 	}
-	all := s.deliveries.JoinTemplates()
+	all := slices.Clip(s.URL.Template)
+	for _, header := range s.Headers {
+		all = append(all, header.Template...)
+	}
 	if errors.Is(err, expr.ErrHeadTooLarge) { // the loop would evaluate the placeholders beyond the limit
 		if usesEvent(all) {
 			err = eventError{err}
@@ -108,9 +100,6 @@ func (s *spec) fillDelivery(f filler, h http.Header, body []byte) (string, error
 		if otherErr != nil {
 			return "", otherErr
 		}
-	}
-	if _, err := s.Address(); err != nil { // a URL without expressions has no template
-		return "", err
 	}
 	return "", eventError{err}
 }

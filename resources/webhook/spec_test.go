@@ -230,16 +230,17 @@ func FuzzEventStaysInItsPlace(f *testing.F) {
 		e := orderEvent()
 		e.Subject = strings.ToValidUTF8(subject, "?")
 		m, err := s.buildRequest(e, nil)
-		if err == nil {
-			m.URL, err = m.Fill(m.Header, "")
-		}
 		if err != nil {
 			return
 		}
-		u, err := url.Parse(m.URL)
+		to, err := m.Fill(m.Header, "")
+		if err != nil {
+			return
+		}
+		u, err := url.Parse(to)
 		if err != nil || u.Host != "x.example" || strings.Count(u.EscapedPath(), "/") != 3 || u.Path != "/a/"+e.Subject+"/b" ||
-			len(u.Query()) != 1 || u.Query().Get("q") != e.Subject || strings.Contains(m.URL, "${") || strings.ContainsAny(m.Header.Get("X"), "\r\n\x00") {
-			t.Errorf("%q gives %s and %q, %v", subject, m.URL, m.Header, err)
+			len(u.Query()) != 1 || u.Query().Get("q") != e.Subject || strings.Contains(to, "${") || strings.ContainsAny(m.Header.Get("X"), "\r\n\x00") {
+			t.Errorf("%q gives %s and %q, %v", subject, to, m.Header, err)
 		}
 	})
 }

@@ -195,7 +195,7 @@ func (c *copier) postCopy(ctx context.Context, e deadCopy) {
 			c.reportCopied(e)
 			return
 		}
-		c.runLogger().Warn("a copy of a dead letter was not accepted", "to", httpx.RedactURL(c.target.URL), "err", c.tokens.Secrets.HideError(err))
+		c.runLogger().Warn("a copy of a dead letter was not accepted", "to", httpx.RedactURL(c.spec.copies.URL.Outline), "err", c.tokens.Secrets.HideError(err))
 		if fence.Wait(c.ctx, backoff.Next(0)) != nil {
 			return
 		}
@@ -212,9 +212,9 @@ func (c *copier) postOnce(ctx context.Context, e events.Event) error {
 	ctx, cancel := c.sender.withTimeout(ctx)
 	defer cancel()
 	header := http.Header{"Content-Type": {"application/json"}}
-	c.sender.setDefaultAgent(header, &c.target)
+	c.sender.setDefaultAgent(header, c.spec.copies.Headers)
 	fill := func(h http.Header, token string) (string, error) {
-		return c.spec.newFiller(exprEnv{}, token, c.tokens.Secrets).FillTarget(&c.spec.copies, h, c.target.Method, e.Data)
+		return c.spec.newFiller(exprEnv{}, token, c.tokens.Secrets).FillRequest(c.spec.copies, h, c.target.Method, e.Data)
 	}
 	response, err := c.poster.Post(ctx, httpclient.Message{ID: e.ID, Header: header, Body: e.Data, Fill: fill})
 	if err == nil && !response.Accepted {

@@ -52,7 +52,7 @@ func (sock *socket) dial() (conn *websocket.Conn, transport *wireConn, cause *fa
 	if sock.httpClients != nil { // the server may quote them when the connection ends, long after they were replaced
 		sock.feed.Tokens.Secrets.Add("handshake", sent.header.Get(sock.spec.Auth.Header()), sent.header.Get("Cookie"), sent.token.Value)
 	}
-	if to.url != sock.url {
+	if to.url != sock.url.Outline {
 		sock.feed.Tokens.Secrets.AddFrom("url", to.url)
 	}
 	conn, resp, err := sock.shakeHands(to.url, sent.header, offered, &opened)
@@ -149,7 +149,7 @@ func (sock *socket) buildHeader(to dialTarget) (c credentials, err error) {
 		c, err = sock.useCredentials()
 		to.filler.Values.Token = c.token.Value
 	default:
-		c.header, err = sock.spec.Headers.ListFixed().Read()
+		c.header, err = sock.spec.Headers.Read(2)
 	}
 	if err == nil && !to.foreign {
 		err = to.filler.FillHeaders(sock.spec.Headers, c.header, http.MethodGet, to.url, nil)

@@ -14,6 +14,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
@@ -45,7 +46,7 @@ func (c *httpClients) lastURLResponse() any {
 }
 
 // newHTTPClients returns the clients that s needs, or nil if it needs none.
-func (r *Runner) newHTTPClients(s *spec, url string, cache *tokens.Cache) *httpClients {
+func (r *Runner) newHTTPClients(s *spec, url placeholder.URL[sendEnv], cache *tokens.Cache) *httpClients {
 	if s.URLFrom == nil && !hasAuth(&s.Auth) && len(s.Requests) == 0 && s.Keepalive == nil {
 		r.env.Clients.ShareToken(cache)
 		return nil
@@ -55,7 +56,7 @@ func (r *Runner) newHTTPClients(s *spec, url string, cache *tokens.Cache) *httpC
 		return r.env.Clients.Open(&httpclient.Target{Endpoint: e}, s.Network, 0, cache)
 	}
 	if hasAuth(&s.Auth) {
-		self := httpclient.Endpoint{URL: url, Headers: s.Headers.ListFixed(), Auth: s.Auth, TLS: s.TLS}
+		self := httpclient.Endpoint{Description: &placeholder.Request[sendEnv]{URL: url, Headers: s.Headers}, Auth: s.Auth, TLS: s.TLS}
 		c.auth = open(self)
 	}
 	if s.URLFrom != nil {
@@ -95,7 +96,7 @@ func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, pos
 	action, timeout := "request "+field, limit.WithTimeout(ctx, time.Duration(c.Timeout), c.timeoutError(field))
 	defer timeout.Cancel()
 	var used tokens.Access
-	resp, err := poster.Fetch(timeout, httpclient.Request{Method: c.Method, URL: c.URL, Fill: func(r *httpclient.Request, token tokens.Access) error {
+	resp, err := poster.Fetch(timeout, httpclient.Request{Method: c.Method, URL: c.URL.Outline, Fill: func(r *httpclient.Request, token tokens.Access) error {
 		used, f.Values.Token, f.Values.Time = token, token.Value, time.Now()
 		return sock.fillRequest(r, c, f)
 	}})
@@ -139,11 +140,11 @@ func (c *httpCall) timeoutError(field string) error {
 // fillRequest sets the URL, the headers and the body of r from the templates of c.
 func (sock *socket) fillRequest(r *httpclient.Request, c *httpCall, f filler) error {
 	f.Secrets = c.Secrets
-	to, err := f.FillURL(c.URL, c.urlTemplate)
+	to, err := f.FillURL(c.URL)
 	if err != nil {
 		return err
 	}
-	if c.urlTemplate != nil {
+	if c.URL.Template.HasExpression() {
 		sock.feed.Tokens.Secrets.AddFrom(c, to)
 	}
 	r.URL, r.Header = to, http.Header{"Accept": {"application/json"}}

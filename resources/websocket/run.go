@@ -19,6 +19,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
@@ -45,14 +46,13 @@ type socket struct {
 	*Runner
 	ctx       context.Context
 	held      context.Context // Claim.Held, which permits writes during a planned stop
-	url       string
+	url       placeholder.URL[sendEnv]
 	spec      *spec // without the url; may be shared with other resources
 	key       cluster.Key
 	epoch     int64
 	feed      *pipeline.Feed
 	connector pipeline.Connector
 
-	urlTemplate   template       // nil if the url has no expressions; otherwise url is its outline
 	httpClients   *httpClients   // nil if the spec has neither auth nor HTTP requests
 	resume        *resumeState   // nil without resume
 	limiter       *sendLimiter   // nil without send_rate
@@ -89,7 +89,7 @@ func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, err
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, err
 	}
-	sock := &socket{Runner: r, ctx: ctx, held: c.Held, url: url, spec: spec, key: c.Key, epoch: c.Epoch}
+	sock := &socket{Runner: r, ctx: ctx, held: c.Held, spec: spec, key: c.Key, epoch: c.Epoch}
 	if spec.SendRate != (specs.Rate{}) {
 		sock.limiter = &sendLimiter{Limiter: rate.NewLimiter(rate.Limit(spec.SendRate.PerSecond()), 1)}
 	}
@@ -99,9 +99,9 @@ func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, err
 		Replays: spec.Resume != nil || sock.acks != nil, Address: slog.Any("url", sock),
 	}
 	sock.resume = newResumeState(spec.Resume, r.env.Book, c, func(msg string, err error) { sock.feed.Log(slog.LevelWarn, msg, "err", err) })
-	sock.url, sock.urlTemplate, _ = spec.compileURL(url, spec.Secrets) // validated with the spec
+	_ = sock.url.Parse(url) // validated with the spec
 	if sock.resume != nil {
-		sock.resume.inHandshake = usesResume(sock.urlTemplate) || spec.Headers.Uses("resume") ||
+		sock.resume.inHandshake = usesResume(sock.url.Template) || spec.Headers.Uses("resume") ||
 			slices.ContainsFunc(spec.Subprotocols, func(p subprotocol) bool { return usesResume(p.Template) })
 		config.OnSettled, config.FindPlace = sock.resume.markSettled, sock.resume.findCheckpoint
 		config.IsReplaySure = func() bool { return sock.acks != nil || sock.resume.canReplay(spec) }

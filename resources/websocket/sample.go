@@ -48,7 +48,7 @@ func RunSample(ctx context.Context, env *kindenv.Env) error {
 		if from := sock.spec.URLFrom; from != nil && len(run.Samples) == 0 {
 			run.Warn(errors.New("the response to url_from is made up; to try a real one, save it with curl -i and add it as another sample"))
 			run.Unknown = append(run.Unknown, "url_from")
-			run.Fail(from.Extract.UnmarshalText(fmt.Appendf(nil, "'wss://%s/made-up'", httpx.HostOf(from.URL))))
+			run.Fail(from.Extract.UnmarshalText(fmt.Appendf(nil, "'wss://%s/made-up'", httpx.HostOf(from.URL.Outline))))
 		}
 		left := len(server.messages)
 		switch cause := sock.runConnection(); {
@@ -66,7 +66,7 @@ func RunSample(ctx context.Context, env *kindenv.Env) error {
 func (sock *socket) prepareSample(run *sample.Run) {
 	s := sock.spec
 	run.Observe(s)
-	run.Observe(map[string]any{"url": sock.urlTemplate})
+	run.Observe(map[string]any{"url": sock.url})
 	s.members = nil // a failing expression is shown with the whole message
 	s.Ping.Type, s.Keepalive, s.MaxLifetime, s.ConnectLimit.Rate = pingNone, nil, 0, specs.Rate{}
 	s.Reconnect.Initial, s.Reconnect.Max, s.Reconnect.Jitter = cluster.Duration(time.Hour), cluster.Duration(time.Hour), pacing.JitterNone

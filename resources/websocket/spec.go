@@ -1,7 +1,6 @@
 package websocket
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -104,14 +103,13 @@ type (
 
 // httpCall describes an HTTP request that accompanies the WebSocket.
 type httpCall struct {
+	placeholder.Request[sendEnv]
 	httpclient.Endpoint
 
-	Headers placeholder.Headers[sendEnv] `json:"headers"`
-	Method  string                       `json:"method" oneof:"GET POST PUT PATCH"`
-	Body    template                     `json:"body"`
-	Timeout cluster.Duration             `json:"timeout" min:"100ms" max:"5m"`
+	Method  string           `json:"method" oneof:"GET POST PUT PATCH"`
+	Body    template         `json:"body"`
+	Timeout cluster.Duration `json:"timeout" min:"100ms" max:"5m"`
 
-	urlTemplate template            // nil if the URL has no expressions; otherwise URL is its outline
 	bodySecrets placeholder.Secrets // like Secrets, but of two with the same name, the spec's applies
 	isSnapshot  bool
 }
@@ -258,16 +256,16 @@ func readSpec(raw []byte) (*spec, error) {
 func (s *spec) check() error {
 	s.normalize()
 	s.parses, s.members = s.needsParsing(), s.listMembers()
-	return errors.Join(s.checkAddress(), s.Secrets.Check(), s.checkTiming(), s.checkMessages(), s.checkResume(), s.checkCodes(),
+	return errors.Join(s.checkAddress(), s.Secrets.Check("secrets"), s.checkTiming(), s.checkMessages(), s.checkResume(), s.checkCodes(),
 		s.checkSubprotocols(), s.Sink.Check())
 }
 
 // normalize removes optional sections that contain only defaults, as in a spec that lists every field.
 func (s *spec) normalize() {
-	if u := s.URLFrom; u != nil && u.URL == "" && u.Extract.Empty() {
+	if u := s.URLFrom; u != nil && u.WrittenURL == "" && u.Extract.Empty() {
 		s.URLFrom = nil
 	}
-	if k := s.Keepalive; k != nil && k.URL == "" && len(k.Body) == 0 && k.Method == defaultCall().Method {
+	if k := s.Keepalive; k != nil && k.WrittenURL == "" && len(k.Body) == 0 && k.Method == defaultCall().Method {
 		s.Keepalive = nil
 	}
 	if r := s.Resume; r != nil && len(r.Capture)+len(r.Send)+len(r.URL) == 0 && r.InvalidWhen.Empty() {
@@ -289,29 +287,18 @@ func (s *spec) checkAddress() error {
 	default:
 		address = s.URLFrom.check(s)
 	}
-	own := reservedHeaders
-	if name := s.Auth.Header(); name != "" {
-		own = append(slices.Clip(own), name)
-	}
+	own := append(slices.Clip(reservedHeaders), s.Auth.Header())
 	digest := specs.WrongIf(s.Auth.Digest(), "auth.type", `is "digest", which works only for HTTP requests, not for a websocket handshake`)
-	return errors.Join(s.Network.Check(), address, digest, s.Headers.ListFixed().Check(own...), s.checkHeaders(s.Headers, s.Secrets),
-		s.Headers.CheckToken("headers", s.Auth.NeedsToken()), s.Auth.Check(&s.Network), s.TLS.Check())
+	return errors.Join(s.Network.Check(), address, digest, s.Headers.Check("headers", s.Secrets, s.Auth.NeedsToken(), own...),
+		s.checkHeaderReferences(s.Headers), s.Auth.Check(&s.Network), s.TLS.Check())
 }
 
 // checkOwnURL validates the spec's url, which may have placeholders.
 func (s *spec) checkOwnURL(raw string) error {
-	raw, t, err := s.compileURL(raw, s.Secrets)
-	if err := cmp.Or(err, placeholder.CheckToken("url", t, s.Auth.NeedsToken())); err != nil {
-		return err
-	}
-	if t.Uses("data") && !usesResume(t) {
-		return specs.Wrong("url", "uses data, but no message has arrived before connecting; capture the value, and write ${resume.name}")
-	}
-	plain, err := s.Secrets.CheckURL("url", raw)
-	if err != nil {
-		return err
-	}
-	return s.checkURL("url", plain)
+	var u placeholder.URL[sendEnv]
+	err := u.Compile("url", raw, s.Secrets, s.Auth.NeedsToken(), s.checkURL)
+	return errors.Join(err, s.checkReferences("url", u.Template), specs.WrongIf(u.Template.Uses("data") && !usesResume(u.Template), "url",
+		"uses data, but no message has arrived before connecting; capture the value, and write ${resume.name}"))
 }
 
 // checkURL validates a WebSocket URL and checks that network.ports allows its port.
@@ -354,26 +341,20 @@ func (u *urlFrom) check(s *spec) error {
 }
 
 // check compiles the URL of c, passes the spec's secrets on to it, and validates it. field is its path in the spec.
-func (c *httpCall) check(s *spec, field string) (err error) {
-	c.Endpoint.Headers = c.Headers.ListFixed()
+func (c *httpCall) check(s *spec, field string) error {
 	c.Secrets, c.bodySecrets = mergeSecrets(s.Secrets, c.Secrets), mergeSecrets(c.Secrets, s.Secrets)
-	c.URL, c.urlTemplate, err = s.compileURL(c.URL, c.Secrets)
-	if err == nil {
-		err = c.Endpoint.Check(&s.Network)
-	}
 	hasToken := s.findCredentials(c).Auth.NeedsToken()
+	err := c.Endpoint.Check(&c.Request, hasToken, &s.Network)
 	return specs.Within(field, errors.Join(
-		err,
+		err, s.checkReferences("url", c.URL.Template), s.checkHeaderReferences(c.Headers),
 		specs.WrongIf(c.Method == "GET" && len(c.Body) > 0, "body", `is set, but method "GET" has no body`),
-		placeholder.Check("body", c.Body, c.Secrets), s.checkReferences("body", c.Body),
-		s.checkHeaders(c.Headers, c.Secrets),
-		placeholder.CheckToken("url", c.urlTemplate, hasToken), placeholder.CheckToken("body", c.Body, hasToken), c.Headers.CheckToken("headers", hasToken),
+		placeholder.Check("body", c.Body, c.Secrets), s.checkReferences("body", c.Body), placeholder.CheckToken("body", c.Body, hasToken),
 	))
 }
 
 // usesResume reports whether a part of the request has a captured value.
 func (c *httpCall) usesResume() bool {
-	return usesResume(c.urlTemplate) || usesResume(c.Body) || c.Headers.Uses("resume")
+	return usesResume(c.URL.Template) || usesResume(c.Body) || c.Headers.Uses("resume")
 }
 
 // findCredentials returns the request whose headers, auth and tls apply to c. That is c, except that a keepalive_http

@@ -28,7 +28,7 @@ var secretPlaceholder = regexp.MustCompile(`\$\{secret:[^}]*\}`)
 
 // checkSubprotocols validates subprotocols as far as they are written in the spec, and refuses their header.
 func (s *spec) checkSubprotocols() error {
-	errs := []error{specs.WrongIf(s.Headers.ListFixed().Has(protocolHeader), "headers",
+	errs := []error{specs.WrongIf(s.Headers.Has(protocolHeader), "headers",
 		`has Sec-WebSocket-Protocol, which a spec cannot set; list its values in subprotocols, such as ["bearer", {"from_env": "NAME"}]`)}
 	for i, p := range s.Subprotocols {
 		errs = append(errs, s.checkSubprotocol(fmt.Sprintf("subprotocols[%d]", i), p))

@@ -24,15 +24,15 @@ type dialTarget struct {
 // baseURL returns the URL that identifies the resource in logs and limits: url_from.url if set, otherwise url.
 func (sock *socket) baseURL() string {
 	if sock.spec.URLFrom != nil {
-		return sock.spec.URLFrom.URL
+		return sock.spec.URLFrom.URL.Outline
 	}
-	return sock.url
+	return sock.url.Outline
 }
 
 // resolveTarget returns the URL to dial: resume.url if it applies, otherwise the result of url_from or the spec's url.
 func (sock *socket) resolveTarget() (dialTarget, *failure) {
 	values := exprEnv{Resume: sock.resume.values()}
-	urlTemplate := sock.urlTemplate
+	urlTemplate := sock.url.Template
 	if sock.resume.hasOwnURL() {
 		urlTemplate = sock.spec.Resume.URL
 	}
@@ -60,7 +60,7 @@ func (sock *socket) resolveTarget() (dialTarget, *failure) {
 		}
 		to.filler = sock.newFiller(values, sock.httpClients.urlResponse)
 	} else {
-		to.url, err = f.FillURL(sock.url, sock.urlTemplate)
+		to.url, err = f.FillURL(sock.url)
 		if err != nil {
 			return dialTarget{}, dialFailure(err)
 		}
@@ -88,7 +88,7 @@ func (sock *socket) fetchURL(values exprEnv) (string, *failure) {
 		return "", newFailure(pipeline.RetryBackoff, "request url_from: extract found no string in the response; is the response an error, or is url_from.extract wrong?%s",
 			httpx.Said(raw)).withVerdict(tokenSuspect)
 	}
-	if err := sock.spec.checkServerURL(to, from.URL); err != nil {
+	if err := sock.spec.checkServerURL(to, from.URL.Outline); err != nil {
 		return "", newFailure(pipeline.RetryBackoff, "request url_from: %w", err)
 	}
 	sock.httpClients.urlResponse, sock.httpClients.cookies = response, cookiesFor(to, result)

@@ -33,9 +33,9 @@ func (s *spec) checkTemplate(field string, t template) error {
 	return errors.Join(placeholder.Check(field, t, s.Secrets), placeholder.CheckToken(field, t, s.Auth.NeedsToken()), s.checkReferences(field, t))
 }
 
-// checkHeaders is checkTemplate for headers, which may use the given secrets.
-func (s *spec) checkHeaders(h placeholder.Headers[sendEnv], secrets placeholder.Secrets) error {
-	errs := []error{h.Check("headers", secrets)}
+// checkHeaderReferences is checkReferences for each header.
+func (s *spec) checkHeaderReferences(h placeholder.Headers[sendEnv]) error {
+	var errs []error
 	for name, value := range h {
 		errs = append(errs, s.checkReferences("headers."+name, value.Template))
 	}
@@ -79,10 +79,4 @@ func (sock *socket) renderMessage(t template, values exprEnv, urlResponse any) (
 	f := sock.newFiller(values, urlResponse)
 	f.Values.Token = token
 	return f.FillText(t)
-}
-
-// compileURL is placeholder.ParseURL, and also validates the references to resume and url_from.
-func (s *spec) compileURL(raw string, secrets placeholder.Secrets) (outline string, t template, err error) {
-	outline, t, err = placeholder.ParseURL[sendEnv]("url", raw, secrets)
-	return outline, t, errors.Join(err, s.checkReferences("url", t))
 }

@@ -267,7 +267,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An event can't choose the host.", broken: "the spec is not checked for that",
-		edits: []edit{{"resources/internal/placeholder/url.go", "!HasFixedHost(t),", "false,"}},
+		edits: []edit{{"resources/internal/placeholder/url.go", "if !HasFixedHost(u.Template) {", "if false {"}},
 		in:    "resources/webhook", test: "TestTemplatesAreChecked", output: `choose the host`,
 	},
 	{

@@ -151,7 +151,7 @@ func (a *Auth) LoginURL() string {
 	case a.oauth2 != nil:
 		return a.oauth2.TokenURL
 	case a.login != nil:
-		return a.login.URL
+		return a.login.URL.Outline
 	}
 	return ""
 }

@@ -69,10 +69,10 @@ func TestAuthTrouble(t *testing.T) {
 		`{"type": "oauth2_client_credentials", "client_id": "a", "client_secret": "hush", "token_url": "ftp://x"}`: `auth.token_url has the scheme "ftp"`,
 		`{"type": "oauth2_client_credentials", "client_id": "a", "client_secret": "hush", "style": "x"}`:           `must be "basic" or "body"`,
 	} {
-		to := DefaultTarget()
+		to := testSpec{Target: DefaultTarget()}
 		err := specs.Decode([]byte(`{"url": "https://x.example", "auth": `+auth+`}`), &to)
 		if err == nil {
-			err = to.Check(&egress.Network{})
+			err = to.Target.Check(&to.Request, &egress.Network{})
 		}
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hush") {
 			t.Errorf("%s: %v, want %s", auth, err, want)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
 )
 
 // BenchmarkPost compares a 1 KiB POST by drm with one by plain net/http, on reused and on fresh connections. The cost
@@ -29,7 +30,8 @@ func BenchmarkPost(b *testing.B) {
 			clients := NewClients(&egress.Guard{AllowLoopback: true}, nil)
 			b.Cleanup(clients.Close)
 			to := DefaultTarget()
-			to.URL, to.TLS.InsecureSkipVerify = s.URL, true
+			to.Description = &placeholder.Request[placeholder.Common]{URL: placeholder.URL[placeholder.Common]{Outline: s.URL}}
+			to.TLS.InsecureSkipVerify = true
 			poster := clients.Open(&to, egress.Network{}, 0, newCache(b.Context(), b))
 			runParallel(b, func(pb *testing.PB) {
 				for pb.Next() {

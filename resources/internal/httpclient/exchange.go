@@ -203,7 +203,7 @@ func (p *Poster) newError(to string, err error, sent bool) error {
 	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err
 	}
-	return &Error{URL: p.target.Secrets.RedactURL(to), Err: egress.ExplainTLS(err), Sent: sent}
+	return &Error{URL: p.target.Description.RedactURL(to), Err: egress.ExplainTLS(err), Sent: sent}
 }
 
 // exchange observes one request while net/http sends it. It tracks two facts that net/http does not report: whether the

@@ -91,11 +91,12 @@ type chain struct {
 // newChain gets the credentials for r, and lets r.Fill complete it.
 func (p *Poster) newChain(ctx context.Context, r Request) (c *chain, err error) {
 	c = &chain{request: r, cookies: cookieChain{hidden: p.hidden}}
-	c.origin, err = url.Parse(p.target.URL)
+	outline := p.target.Description.Outline()
+	c.origin, err = url.Parse(outline)
 	if err != nil {
 		return nil, err
 	}
-	c.first, err = reparse(c.origin, p.target.URL, r.URL)
+	c.first, err = reparse(c.origin, outline, r.URL)
 	if err != nil || !SameOrigin(c.first, c.origin) {
 		return c, err
 	}
@@ -129,7 +130,7 @@ func (p *Poster) followRedirects(ctx context.Context, c *chain) (*Response, erro
 		}
 		if loginPage := auth.findLoginPage(c.first, resp); loginPage != nil {
 			_ = resp.Body.Close()
-			return nil, p.newError(r.URL, loginPageError(p.target.Secrets.RedactURL(loginPage.String())), true)
+			return nil, p.newError(r.URL, loginPageError(p.target.Description.RedactURL(loginPage.String())), true)
 		}
 		next := resp.Header.Get("Location")
 		if r.Method != http.MethodGet || r.Redirects == 0 || !isRedirect(resp.Status) || next == "" {

@@ -13,20 +13,32 @@ import (
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/internal/testing/statetest"
 	"github.com/drm-cluster/drm/resources/internal/egress"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
+
+// testSpec has the fields that the spec of a webhook or a sink gives to this package.
+type testSpec struct {
+	placeholder.Request[placeholder.Common]
+	Target
+}
+
+// fillWith returns a Message.Fill that sends the message to the given URL.
+func fillWith(url string) func(http.Header, string) (string, error) {
+	return func(http.Header, string) (string, error) { return url, nil }
+}
 
 // decodeTarget decodes a target from the fields of a spec.
 func decodeTarget(t *testing.T, url, fields string) *Target {
 	t.Helper()
-	to := DefaultTarget()
+	to := testSpec{Target: DefaultTarget()}
 	if err := specs.Decode([]byte(`{"url": "`+url+`"`+fields+`}`), &to); err != nil {
 		t.Fatal(err)
 	}
-	if err := to.Check(nil); err != nil {
+	if err := to.Target.Check(&to.Request, nil); err != nil {
 		t.Fatal(err)
 	}
-	return &to
+	return &to.Target
 }
 
 // open returns a Poster that may connect to this machine.

@@ -29,20 +29,17 @@ import (
 // login holds the settings of the auth type login: a custom request whose response contains a temporary credential,
 // such as a token or a cookie.
 type login struct {
-	Type    string                                 `json:"type"`
-	URL     string                                 `json:"url" holes:"filled"`
-	Method  string                                 `json:"method" oneof:"GET POST PUT"`
-	Secrets placeholder.Secrets                    `json:"secrets"`
-	Headers placeholder.Headers[loginEnv]          `json:"headers"`
-	Body    placeholder.Template[loginEnv]         `json:"body"`   // JSON, or a form
-	Token   expr.Expression[loginResponseEnv, any] `json:"token"`  // extracts the credential from the response
-	Header  string                                 `json:"header"` // empty: only placeholders carry the credential
-	Prefix  string                                 `json:"prefix"` // text before the credential in the header
-	Life    cluster.Duration                       `json:"lifetime" min:"1s" max:"8760h"`
+	placeholder.Request[loginEnv]
 
-	hasLifetime  bool                           // the spec sets Life
-	urlTemplate  placeholder.Template[loginEnv] // nil if the URL has no expressions; otherwise URL is its outline
-	fixedHeaders httpx.Headers                  // set by pinSecrets
+	Type   string                                 `json:"type"`
+	Method string                                 `json:"method" oneof:"GET POST PUT"`
+	Body   placeholder.Template[loginEnv]         `json:"body"`   // JSON, or a form
+	Token  expr.Expression[loginResponseEnv, any] `json:"token"`  // extracts the credential from the response
+	Header string                                 `json:"header"` // empty: only placeholders carry the credential
+	Prefix string                                 `json:"prefix"` // text before the credential in the header
+	Life   cluster.Duration                       `json:"lifetime" min:"1s" max:"8760h"`
+
+	hasLifetime bool // the spec sets Life
 }
 
 // loginEnv is the environment of a login's placeholders.
@@ -61,24 +58,12 @@ func defaultLogin() *login {
 
 // check compiles the URL, and validates the login settings.
 func (l *login) check(n *egress.Network) error {
-	outline, t, err := placeholder.ParseURL[loginEnv]("auth.url", l.URL, l.Secrets)
-	if t != nil {
-		l.URL, l.urlTemplate = outline, t
-	}
-	if err == nil {
-		err = (&Endpoint{Secrets: l.Secrets}).CheckURL(n, "auth.url", l.URL)
-	}
 	return errors.Join(
-		err,
-		specs.Within("auth", l.Secrets.Check()),
-		specs.Within("auth", l.Headers.ListFixed().Check()),
-		l.Headers.Check("auth.headers", l.Secrets),
+		l.Request.Check("auth.", false, n.CheckURL),
 		placeholder.Check("auth.body", l.Body, l.Secrets),
 		specs.WrongIf(l.Method == http.MethodGet && len(l.Body) > 0, "auth.body", `is set, but method "GET" has no body`),
 		specs.WrongIf(l.Token.Empty(), "auth.token", `is missing; set an expression that extracts it from the response, such as "data.access_token", or "cookies" with the header Cookie`),
 		checkTokenHeader(l.Header),
-		placeholder.CheckToken("auth.url", l.urlTemplate, false),
-		l.Headers.CheckToken("auth.headers", false),
 		placeholder.CheckToken("auth.body", l.Body, false),
 	)
 }
@@ -127,7 +112,7 @@ func replaceRefreshToken(text, current string) (found, replaced string) {
 func (l *login) buildRequest(p *Poster, current string) (r *request, configured string, err error) {
 	filler := placeholder.Filler[loginEnv]{Values: loginEnv{Time: time.Now()}, Secrets: l.Secrets, Hidden: p.tokens.Secrets}
 	r = &request{method: l.Method}
-	r.header, err = l.fixedHeaders.Read()
+	r.header, err = l.Headers.Read(1)
 	if err != nil {
 		return nil, "", err
 	}
@@ -185,7 +170,7 @@ func escapeFormValue(form []byte, value string) []byte {
 
 // fillRequest sets the URL and the body of r.
 func (l *login) fillRequest(r *request, filler placeholder.Filler[loginEnv]) error {
-	to, err := filler.FillURL(l.URL, l.urlTemplate)
+	to, err := filler.FillURL(l.URL)
 	if err != nil {
 		return err
 	}
@@ -222,7 +207,7 @@ func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string
 	r.needsBody = r.isRefresh || l.Token.Uses("data")
 	answer, err := l.sendRequest(ctx, p, r)
 	if failed, ok := errors.AsType[*Error](err); ok {
-		failed.URL = httpx.RedactURL(l.URL) // do knows only the target's secrets
+		failed.URL = httpx.RedactURL(l.URL.Outline) // do knows only the target's secrets
 	}
 	if err != nil {
 		return grant, fmt.Errorf("log in: %w", err)

@@ -61,7 +61,7 @@ func (a *Auth) isAuthURL(u *url.URL) bool {
 	if a.login == nil {
 		return false
 	}
-	own, err := url.Parse(a.login.URL)
+	own, err := url.Parse(a.login.URL.Outline)
 	return err == nil && strings.EqualFold(own.Host, u.Host) && hasSamePath(own, u)
 }
 

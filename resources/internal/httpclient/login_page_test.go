@@ -32,7 +32,7 @@ func serveSessions(t *testing.T, fields string, handler http.HandlerFunc) (_ *Po
 
 // fetchText returns the body at the target's URL, or the error.
 func (p *Poster) fetchText(ctx context.Context) string {
-	resp, err := p.Fetch(ctx, Request{Method: http.MethodGet, URL: p.target.URL, Redirects: 5})
+	resp, err := p.Fetch(ctx, Request{Method: http.MethodGet, URL: p.target.Description.Outline(), Redirects: 5})
 	if err != nil {
 		return err.Error()
 	}

@@ -20,42 +20,35 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/httpx"
-	"github.com/drm-cluster/drm/resources/internal/placeholder"
 	"github.com/drm-cluster/drm/resources/internal/relink"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
-// Endpoint holds the spec fields that describe an HTTP server, shared by all kinds and sinks that call one.
+// Description is a *placeholder.Request of any environment.
+type Description interface {
+	Check(prefix string, hasToken bool, checkURL func(field, plain string) error, own ...string) error
+	Outline() string
+	Address() (string, error)
+	ReadHeaders(room int) (http.Header, error)
+	RedactURL(raw string) string
+}
+
+// Endpoint holds the spec fields that give access to an HTTP server. A spec embeds it beside a placeholder.Request.
 type Endpoint struct {
-	URL     string              `json:"url" holes:"filled"`
-	Secrets placeholder.Secrets `json:"secrets"` // for ${secret:name} in the url
-	Headers httpx.Headers       `json:"headers"`
-	Auth    Auth                `json:"auth"`
-	TLS     egress.TLS          `json:"tls"`
+	Auth Auth       `json:"auth"`
+	TLS  egress.TLS `json:"tls"`
+
+	Description Description // set by Check
 }
 
-// Check validates the endpoint without accessing files or the network. own lists headers that the caller sets, which
-// the spec therefore must not.
-func (e *Endpoint) Check(n *egress.Network, own ...string) error {
+// Check makes r the endpoint's request, and validates both without accessing files or the network. hasToken means that
+// r may use a token. own lists headers that the caller sets, which the spec therefore must not.
+func (e *Endpoint) Check(r Description, hasToken bool, n *egress.Network, own ...string) error {
+	e.Description = r
 	own = append(own, "Connection", "Content-Length", "Expect", "Host", "Keep-Alive", "Te", "Trailer", "Transfer-Encoding", "Upgrade",
-		cluster.FenceHeader)
-	if name := e.Auth.Header(); name != "" {
-		own = append(own, name)
-	}
-	return errors.Join(e.CheckURL(n, "url", e.URL), e.Secrets.Check(), e.Headers.Check(own...), e.Auth.Check(n), e.TLS.Check())
+		cluster.FenceHeader, e.Auth.Header())
+	return errors.Join(r.Check("", hasToken, n.CheckURL, own...), e.Auth.Check(n), e.TLS.Check())
 }
-
-// CheckURL validates a URL of the spec that may contain placeholders for the endpoint's secrets.
-func (e *Endpoint) CheckURL(n *egress.Network, field, raw string) error {
-	plain, err := e.Secrets.CheckURL(field, raw)
-	if plain == "" && err != nil {
-		return err
-	}
-	return errors.Join(err, n.CheckURL(field, plain))
-}
-
-// Address returns the URL with its secrets filled in.
-func (e *Endpoint) Address() (string, error) { return e.Secrets.FillURL(e.URL) }
 
 // Target is an endpoint to which a webhook or sink delivers messages. Start from DefaultTarget.
 type Target struct {
@@ -112,9 +105,9 @@ func (t *Target) detectLoginRedirect(asked string, a *Answer) {
 }
 
 // Check validates the target. See Endpoint.Check.
-func (t *Target) Check(n *egress.Network, own ...string) error {
+func (t *Target) Check(r Description, n *egress.Network, own ...string) error {
 	own = append(own, headerID, headerTimestamp, headerSignature, t.Signing.headerName())
-	return errors.Join(t.Endpoint.Check(n, own...), t.Signing.check())
+	return errors.Join(t.Endpoint.Check(r, t.Auth.NeedsToken(), n, own...), t.Signing.check())
 }
 
 // Poster makes requests to one target. It may be used concurrently.
@@ -141,7 +134,7 @@ func (c *Clients) Open(t *Target, n egress.Network, connectTimeout time.Duration
 	pool := c.findPool(settings)
 	p := &Poster{
 		target: t, network: n, pool: pool, clients: c, hidden: cache.Secrets, rules: cache.Rules, limiterGate: make(chan struct{}, 1),
-		limiters: sync.OnceValue(func() *hostLimiters { return c.findLimiters(pool, httpx.HostOf(t.URL)) }),
+		limiters: sync.OnceValue(func() *hostLimiters { return c.findLimiters(pool, httpx.HostOf(t.Description.Outline())) }),
 	}
 	if n.Proxy != "" {
 		settings.Forward = true
@@ -159,13 +152,12 @@ func (c *Clients) Open(t *Target, n egress.Network, connectTimeout time.Duration
 // Message is a message to deliver.
 type Message struct {
 	ID     string // sent as webhook-id, and signed
-	URL    string // filled in already; replaces the target's URL, whose host and port it must have
 	Header http.Header
 	Body   []byte // not read after Post has returned
 	Placed bool   // the caller has reserved one of its Places for the message
 	Once   bool   // the message is not repeated after a refusal, such as a 401 when there are new credentials
-	// Fill, if not nil, completes the headers of each request for the message, and returns its URL. token is the
-	// request's access token, or "".
+	// Fill, if not nil, completes the headers of each request for the message, and returns its URL, which must have
+	// the target's host and port. token is the request's access token, or "".
 	Fill func(h http.Header, token string) (to string, err error)
 	// BeforeWrite, if not nil, is called whenever a request for the message has its connection and has written nothing.
 	// A limit.Timeout stands still meanwhile. An error ends the request unsent. Otherwise onWrite is called, on any
@@ -180,7 +172,7 @@ func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
 	limiter := p.limiters().choose(&p.history)
 	if !m.Placed {
 		if err := p.acquireSlot(ctx, limiter); err != nil {
-			return nil, p.newError(p.target.URL, err, false)
+			return nil, p.newError(p.target.Description.Outline(), err, false)
 		}
 		defer limiter.release(1)
 	}
@@ -189,7 +181,7 @@ func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
 	}
 	header, token, err := p.buildHeader(ctx, m.Header)
 	if err != nil {
-		return nil, p.newError(p.target.URL, err, false)
+		return nil, p.newError(p.target.Description.Outline(), err, false)
 	}
 	answer, err := p.deliver(ctx, limiter, m, header, token)
 	if err != nil || answer.Accepted || answer.Status != http.StatusUnauthorized || m.Once {
@@ -197,7 +189,7 @@ func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
 	}
 	renewed, newToken, err := p.buildHeader(ctx, m.Header)
 	if err != nil && p.target.Auth.NeedsToken() { // only the token endpoint can tell whether the account is at fault
-		return nil, p.newError(p.target.URL, fmt.Errorf("the server responded 401: %w", err), false)
+		return nil, p.newError(p.target.Description.Outline(), fmt.Errorf("the server responded 401: %w", err), false)
 	}
 	differs := err == nil && newToken.Value != token.Value
 	for name, values := range renewed {
@@ -212,27 +204,22 @@ func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
 // deliver completes and signs a message, sends it with header, and judges the message and the token by the response.
 func (p *Poster) deliver(ctx context.Context, limiter *connLimiter, m Message, header http.Header, token tokens.Access) (*Answer, error) {
 	t := p.target
+	r := request{method: cmp.Or(t.Method, http.MethodPost), header: header, body: m.Body, mode: cmp.Or(t.Connection, Reuse), isMessage: true}
 	var err error
-	if m.Fill != nil {
-		header = header.Clone() // Post compares the original with new credentials
-		m.URL, err = m.Fill(header, token.Value)
-		if err != nil {
-			return nil, p.newError(t.URL, err, false)
+	if m.Fill == nil {
+		r.url, err = t.Description.Address()
+	} else {
+		r.header = header.Clone() // Post compares the original with new credentials
+		r.url, err = m.Fill(r.header, token.Value)
+		if err == nil && httpx.HostOf(r.url) != httpx.HostOf(t.Description.Outline()) {
+			err = errors.New("the url of the message names another host")
 		}
 	}
-	r := request{method: cmp.Or(t.Method, http.MethodPost), header: header, body: m.Body, mode: cmp.Or(t.Connection, Reuse), isMessage: true}
-	r.url = m.URL
-	if r.url == "" {
-		r.url, err = t.Address()
-	}
 	if err == nil {
-		err = t.Signing.sign(header, m.ID, time.Now(), m.Body)
-	}
-	if m.URL != "" && httpx.HostOf(m.URL) != httpx.HostOf(t.URL) {
-		err = errors.New("the url of the message names another host")
+		err = t.Signing.sign(r.header, m.ID, time.Now(), m.Body)
 	}
 	if err != nil {
-		return nil, p.newError(t.URL, err, false)
+		return nil, p.newError(t.Description.Outline(), err, false)
 	}
 	r.turn, r.beforeWrite = limiter.window.Track(ctx, &p.history), m.BeforeWrite
 	a, err := p.doAuthorized(ctx, &r)
@@ -314,13 +301,9 @@ func (p *Poster) Authorize(ctx context.Context) (http.Header, tokens.Access, err
 // buildHeader returns the target's headers and credentials, overridden by extra, and its access token.
 func (p *Poster) buildHeader(ctx context.Context, extra http.Header) (http.Header, tokens.Access, error) {
 	const signatures = 3 // headers that Signing.sign adds
-	header := make(http.Header, len(p.target.Headers)+len(extra)+1+signatures)
-	if len(p.target.Headers) > 0 {
-		own, err := p.target.Headers.Read()
-		if err != nil {
-			return nil, tokens.Access{}, err
-		}
-		maps.Copy(header, own)
+	header, err := p.target.Description.ReadHeaders(len(extra) + 1 + signatures)
+	if err != nil {
+		return nil, tokens.Access{}, err
 	}
 	token, err := p.setAuthHeader(ctx, header)
 	if err != nil {

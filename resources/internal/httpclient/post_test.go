@@ -124,7 +124,7 @@ func TestFilledURLIsSentAsItIs(t *testing.T) {
 	s := serve(t, respondOK)
 	p, to := open(t, s.URL+"/?k=$${secret:k}", `, "secrets": {"k": "sesame"}`, egress.Network{}), s.URL+"/?k=${secret:k}"
 	_, ownErr := p.postHello(t.Context())
-	_, postErr := p.Post(t.Context(), Message{ID: "m1", URL: to, Header: http.Header{}})
+	_, postErr := p.Post(t.Context(), Message{ID: "m1", Fill: fillWith(to), Header: http.Header{}})
 	_, askErr := p.Ask(t.Context(), http.MethodGet, to, http.Header{})
 	s.mu.Lock()
 	defer s.mu.Unlock()

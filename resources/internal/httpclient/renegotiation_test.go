@@ -20,6 +20,7 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/servertest"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
@@ -95,11 +96,13 @@ func postWithRenegotiation(t *testing.T, ca *certtest.Authority, address, connec
 	for _, settings := range []egress.TLS{{}, {CertFile: ca.Cert("client"), KeyFile: ca.Key("client")}} {
 		settings.CAFile = ca.Cert("ca")
 		target := httpclient.DefaultTarget()
-		target.URL, target.TLS, target.Connection = "https://"+address, settings, connection
+		request := &placeholder.Request[placeholder.Common]{URL: placeholder.URL[placeholder.Common]{Outline: "https://" + address}}
+		target.Description, target.TLS, target.Connection = request, settings, connection
 		poster := clients.Open(&target, egress.Network{}, 0, tokens.NewCache(t.Context(), nil, cluster.Claim{}))
 		for _, size := range []int{100, 100_000, 0} {
 			for _, path := range []string{"/optional", "/required"} {
-				a, err := poster.Post(t.Context(), httpclient.Message{ID: "m", URL: target.URL + path, Body: make([]byte, size)})
+				fill := func(http.Header, string) (string, error) { return request.Outline() + path, nil }
+				a, err := poster.Post(t.Context(), httpclient.Message{ID: "m", Fill: fill, Body: make([]byte, size)})
 				if path == "/required" && settings.CertFile == "" {
 					if failed, ok := errors.AsType[*httpclient.Error](err); !ok || failed.Sent || !strings.Contains(err.Error(), "tls.cert_file") {
 						t.Errorf("%d bytes without a certificate: %v, want a certain failure that names tls.cert_file", size, err)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/specs"
@@ -59,30 +60,37 @@ func (p *Poster) pinSecrets() (secret string, _ func() (tokens.Login, error)) {
 	digest := sha256.New()
 	_, _ = fmt.Fprintf(digest, "%s%q", a.settingsHash, p.target.TLS.CertFile)
 	// pin reads each secret once, so that the digest and the request agree even if a file is being replaced.
-	pin := func(secrets map[string]specs.Secret) map[string]specs.Secret {
-		secrets = maps.Clone(secrets)
-		for _, name := range slices.Sorted(maps.Keys(secrets)) {
-			if value, err := secrets[name].Read(); err == nil { // the request reports the error if it needs the secret
-				secrets[name] = makeSecret(value)
-				_, _ = fmt.Fprintf(digest, "%q%q", name, value)
-			}
+	pin := func(name string, secret specs.Secret) specs.Secret {
+		value, err := secret.Read()
+		if err != nil {
+			return secret // the request reports the error if it needs the secret
 		}
-		return secrets
+		_, _ = fmt.Fprintf(digest, "%q%q", name, value)
+		return makeSecret(value)
 	}
 	var prepare func(*Poster) (tokens.Login, error)
 	var endpoint string
 	if a.login != nil {
 		l := *a.login
-		l.Secrets, l.fixedHeaders = pin(l.Secrets), pin(l.Headers.ListFixed())
+		l.Secrets, l.Headers = maps.Clone(l.Secrets), maps.Clone(l.Headers)
+		for _, name := range slices.Sorted(maps.Keys(l.Secrets)) {
+			l.Secrets[name] = pin(name, l.Secrets[name])
+		}
+		var sources []byte // stored tokens depend on the order: all names, then the templates
 		for _, name := range slices.Sorted(maps.Keys(l.Headers)) {
-			if source, _ := l.Headers[name].Written.Written(); l.Headers[name].Template != nil {
-				_, _ = fmt.Fprintf(digest, "%q", source)
+			if h := l.Headers[name]; h.Template == nil {
+				l.Headers[name] = placeholder.Header[loginEnv]{Written: pin(name, h.Written)}
+			} else {
+				pin(name, specs.Secret{})
+				source, _ := h.Written.Written()
+				sources = strconv.AppendQuote(sources, source)
 			}
 		}
-		prepare, endpoint = l.prepareLogin, l.URL
+		digest.Write(sources)
+		prepare, endpoint = l.prepareLogin, l.URL.Outline
 	} else {
 		o := *a.oauth2
-		o.ClientSecret = pin(placeholder.Secrets{"": o.ClientSecret})[""]
+		o.ClientSecret = pin("", o.ClientSecret)
 		prepare, endpoint = o.prepareLogin, o.TokenURL
 	}
 	secret = string(digest.Sum(nil))

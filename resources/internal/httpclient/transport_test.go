@@ -107,7 +107,7 @@ func (c caller) callWithin(t *testing.T, timeout time.Duration, p *Poster, path 
 }
 
 func postTo(ctx context.Context, p *Poster, url string) error {
-	_, err := p.Post(ctx, Message{URL: url, Body: []byte("hello")})
+	_, err := p.Post(ctx, Message{Fill: fillWith(url), Body: []byte("hello")})
 	return err
 }
 

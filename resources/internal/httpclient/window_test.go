@@ -41,7 +41,7 @@ func openFlood(t *testing.T) (*Poster, *atomic.Int64) {
 
 // openBody returns the body of a response when the server has written as much as it may.
 func openBody(t *testing.T, p *Poster, finite bool) io.Reader {
-	resp, err := p.Fetch(t.Context(), Request{Method: http.MethodGet, URL: p.target.URL, Finite: finite})
+	resp, err := p.Fetch(t.Context(), Request{Method: http.MethodGet, URL: p.target.Description.Outline(), Finite: finite})
 	if err != nil {
 		t.Fatal(err)
 	}

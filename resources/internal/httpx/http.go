@@ -1,10 +1,8 @@
 package httpx
 
 import (
-	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -16,59 +14,12 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"golang.org/x/net/http/httpguts"
 	"golang.org/x/net/idna"
 
 	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/expr"
 )
-
-// Headers holds the HTTP headers of a spec. Each value may be a secret.
-type Headers map[string]specs.Secret
-
-// Check validates the header names and literal values. It also rejects the names in own, which drm sets itself.
-func (h Headers) Check(own ...string) error {
-	var wrong []error
-	for _, name := range slices.Sorted(maps.Keys(h)) {
-		value, _ := h[name].Written()
-		switch canonical := http.CanonicalHeaderKey(name); {
-		case !httpguts.ValidHeaderFieldName(name):
-			wrong = append(wrong, specs.Wrong("headers", fmt.Sprintf("has the name %q; use letters, digits and dashes", name)))
-		case slices.ContainsFunc(own, func(s string) bool { return http.CanonicalHeaderKey(s) == canonical }):
-			wrong = append(wrong, specs.Wrong("headers", fmt.Sprintf("has %s, which a spec cannot set; remove it", name)))
-		case !httpguts.ValidHeaderFieldValue(value):
-			wrong = append(wrong, specs.Wrong("headers."+name, "contains a line break or another control character; remove it"))
-		}
-	}
-	return errors.Join(wrong...)
-}
-
-// Has reports whether there is a header with the name, in any letter case.
-func (h Headers) Has(name string) bool {
-	for own := range h {
-		if strings.EqualFold(own, name) {
-			return true
-		}
-	}
-	return false
-}
-
-// Read resolves the secrets and returns the headers to send. Errors never include a value.
-func (h Headers) Read() (http.Header, error) {
-	header := make(http.Header, len(h)+2)
-	for name, secret := range h {
-		value, err := secret.Read()
-		if err != nil {
-			return nil, fmt.Errorf("set header %s: %w", name, err)
-		}
-		if !httpguts.ValidHeaderFieldValue(value) {
-			return nil, fmt.Errorf("set header %s: its value contains a line break or another control character", name)
-		}
-		header.Set(name, value)
-	}
-	return header, nil
-}
 
 // maxServerMessage is the number of characters of a server's error message that are displayed.
 const maxServerMessage = 200

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/specs"
 )
 
 // White space and invisible characters in a URL are rejected, but tolerated where earlier versions accepted them.
@@ -72,14 +71,6 @@ func TestRetryAfter(t *testing.T) {
 		if got := RetryAfter(http.Header{"Retry-After": {text}}, now, time.Hour); got != want {
 			t.Errorf("%q is %s, want %s", text, got, want)
 		}
-	}
-}
-
-// A header value with a line break would inject a second header. It is rejected, and is not in the error.
-func TestHeaderInjection(t *testing.T) {
-	_, err := Headers{"A": specs.Literal("x\r\nB: hush")}.Read()
-	if err == nil || strings.Contains(err.Error(), "hush") || !strings.Contains(err.Error(), "header A") {
-		t.Errorf("error %v", err)
 	}
 }
 

@@ -50,7 +50,7 @@ type Page struct {
 // Begin returns a Pager at the first page. hidden gets what is computed from secrets. The error is a *pipeline.Failure.
 func (p *Plan) Begin(cursor string, began time.Time, hidden *secrets.Set) (pg *Pager, err error) {
 	pg = &Pager{plan: p, hidden: hidden, Number: 1, Cursor: cursor}
-	pg.first, err = pg.buildRequest(Env{Time: began, PollTime: began, Cursor: cursor, Page: 1})
+	pg.first, err = pg.buildRequest(polling.Env{Time: began, PollTime: began, Cursor: cursor, Page: 1})
 	if err != nil {
 		return nil, &pipeline.Failure{State: control.StateBackingOff, Err: fmt.Errorf("poll: %w", err)}
 	}
@@ -68,10 +68,7 @@ func (pg *Pager) StartedAt() time.Time { return pg.first.values.Time }
 
 // MakeQuestion returns the request for the current page.
 func (pg *Pager) MakeQuestion(v polling.Validators) polling.Question {
-	return polling.Question{URL: pg.current.url.String(), Body: pg.current.body, Validators: v, Prepare: func(r *httpclient.Request) error {
-		r.Fill = pg.fillRequest
-		return nil
-	}}
+	return polling.Question{URL: pg.current.url.String(), Body: pg.current.body, Validators: v, Fill: pg.fillRequest}
 }
 
 // SavePosition returns a Pager with which a later poll can read the current page again.
@@ -124,7 +121,7 @@ func (pg *Pager) IsAtCursor() bool {
 
 // hashRequest returns a hash of whatever selects the page of q, for detecting cycles. A signature may differ each time.
 func (pg *Pager) hashRequest(q *request) uint64 {
-	if p := pg.plan; q.values.Next != nil && (p.isSigned || p.usesToken || p.Headers.Uses("next") || p.Headers.Uses("page")) {
+	if p := pg.plan; q.values.Next != nil && (p.isSigned || p.usesToken || p.Request.Headers.Uses("next") || p.Request.Headers.Uses("page")) {
 		token, _ := pipeline.FormatScalar(q.values.Next)
 		return maphash.String(requestSeed, token)
 	}

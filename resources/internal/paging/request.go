@@ -18,6 +18,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/placeholder"
+	"github.com/drm-cluster/drm/resources/internal/polling"
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
@@ -25,19 +26,19 @@ import (
 type request struct {
 	url    *url.URL
 	body   []byte
-	values Env  // of its placeholders
-	isLink bool // the server has named url
+	values polling.Env // of its placeholders
+	isLink bool        // the server has named url
 }
 
 // newFiller returns the filler of one request.
-func (pg *Pager) newFiller(values Env) placeholder.Filler[Env] {
-	return placeholder.Filler[Env]{Values: values, Secrets: pg.plan.Request.Secrets, Hidden: pg.hidden}
+func (pg *Pager) newFiller(values polling.Env) placeholder.Filler[polling.Env] {
+	return placeholder.Filler[polling.Env]{Values: values, Secrets: pg.plan.Request.Secrets, Hidden: pg.hidden}
 }
 
 // buildRequest returns the request for values, including the parameters of the cursor and the page.
-func (pg *Pager) buildRequest(values Env) (q request, err error) {
+func (pg *Pager) buildRequest(values polling.Env) (q request, err error) {
 	p, filler := pg.plan, pg.newFiller(values)
-	address, err := filler.FillURL(p.Request.URL, p.url)
+	address, err := filler.FillURL(p.Request.URL)
 	if err != nil {
 		return q, err
 	}
@@ -62,7 +63,7 @@ func (pg *Pager) buildRequest(values Env) (q request, err error) {
 	}
 	body := p.Request.Body
 	if p.Body != nil {
-		if body, err = filler.FillBody(p.Body, p.Headers.ContentType()); err != nil {
+		if body, err = filler.FillBody(p.Body, p.Request.Headers.ContentType()); err != nil {
 			return q, fmt.Errorf("body: %w", err)
 		}
 	}
@@ -100,7 +101,7 @@ func (pg *Pager) fillRequest(r *httpclient.Request, token tokens.Access) error {
 		}
 	}
 	r.FillHeader = func(h http.Header, to string) error {
-		return pg.newFiller(values).FillHeaders(pg.plan.Headers, h, r.Method, to, r.Body)
+		return pg.newFiller(values).FillHeaders(pg.plan.Request.Headers, h, r.Method, to, r.Body)
 	}
 	return nil
 }

@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/expr"
@@ -37,29 +36,16 @@ type Spec[E any] struct {
 	MaxPages int                     `json:"max_pages" min:"1" max:"100000"` // 0 if the spec has none
 }
 
-// Env is the environment of the placeholders in url, query, headers and body. Its time is that of the first page, so
-// that all pages belong to one time window, unless the requests are signed.
-type Env struct {
-	placeholder.Common
-	Cursor string `expr:"cursor"` // the value that cursor.param would send
-	Next   any    `expr:"next"`   // the result of pagination.next for this page; nil on the first
-	Page   int    `expr:"page"`
-
-	PollTime time.Time `expr:"poll_time"` // the time of the first page, also if the requests are signed
-}
-
 // Template is a part of a request.
-type Template = placeholder.Template[Env]
+type Template = placeholder.Template[polling.Env]
 
 // Plan describes the requests of a spec. The kind sets the exported fields, and then calls Spec.Compile.
 type Plan struct {
-	Request     *polling.Spec // gets the parts that are the same in every request; its URL becomes an outline
+	Request     *polling.Spec
 	Query       map[string]Template
-	Headers     placeholder.Headers[Env]
 	Body        Template // nil if Request.Body has no placeholders
 	CursorParam string
 
-	url             Template // nil if the URL has no expressions
 	pageType, param string
 	hasNext         bool // pagination.next is set
 	isSigned        bool // each request needs a time of its own
@@ -72,25 +58,16 @@ func (s *Spec[E]) Compile(p *Plan) error {
 	return errors.Join(p.compileRequest(), p.checkPagination())
 }
 
-// compileRequest compiles and validates the placeholders, and then p.Request.
-func (p *Plan) compileRequest() (err error) {
+// compileRequest compiles and validates p.Request, and the placeholders of the query and the body.
+func (p *Plan) compileRequest() error {
 	r := p.Request
-	r.Headers = p.Headers.ListFixed()
-	r.URL, p.url, err = placeholder.ParseURL[Env]("url", r.URL, r.Secrets)
-	if err == nil {
-		err = r.Check()
-	}
 	hasToken := r.Auth.NeedsToken()
-	errs := []error{
-		err, placeholder.CheckToken("url", p.url, hasToken),
-		p.Headers.Check("headers", r.Secrets), p.Headers.CheckToken("headers", hasToken),
-		placeholder.Check("body", p.Body, r.Secrets), placeholder.CheckTextToken("body", p.Body, hasToken),
-	}
+	errs := []error{r.Check(), placeholder.Check("body", p.Body, r.Secrets), placeholder.CheckTextToken("body", p.Body, hasToken)}
 	for name, value := range p.Query {
 		errs = append(errs, placeholder.Check("query."+name, value, r.Secrets), placeholder.CheckToken("query."+name, value, hasToken))
 	}
 	p.usesToken = p.Uses("token")
-	p.isSigned = p.Headers.Uses("time") || p.Uses("request") ||
+	p.isSigned = p.Request.Headers.Uses("time") || p.Uses("request") ||
 		p.hasPlaceholder(func(t Template) bool { return placeholder.UsesCredentials(t) && t.Uses("time") })
 	return errors.Join(errs...)
 }
@@ -114,11 +91,11 @@ func (p *Plan) checkPagination() error {
 
 // hasPlaceholder reports whether a single placeholder in url, query or body satisfies match.
 func (p *Plan) hasPlaceholder(match func(Template) bool) bool {
-	all := slices.Concat(slices.AppendSeq([]Template{p.url, p.Body}, maps.Values(p.Query))...)
+	all := slices.Concat(slices.AppendSeq([]Template{p.Request.URL.Template, p.Body}, maps.Values(p.Query))...)
 	return slices.ContainsFunc(slices.Collect(slices.Chunk(all, 1)), match)
 }
 
-// Uses reports whether a placeholder refers to the given field of Env.
+// Uses reports whether a placeholder refers to the given field of polling.Env.
 func (p *Plan) Uses(name string) bool {
-	return p.Headers.Uses(name) || p.hasPlaceholder(func(t Template) bool { return t.Uses(name) })
+	return p.Request.Headers.Uses(name) || p.hasPlaceholder(func(t Template) bool { return t.Uses(name) })
 }

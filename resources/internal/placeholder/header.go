@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -13,11 +14,10 @@ import (
 
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/expr"
-	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"golang.org/x/net/http/httpguts"
 )
 
-// Headers is a spec's field "headers" where its values may have placeholders. It shadows the field of
-// httpclient.Endpoint.
+// Headers is a spec's field "headers".
 type Headers[E any] map[string]Header[E]
 
 // Header is the value of a header: a secret, or a template.
@@ -42,38 +42,65 @@ func (h *Header[E]) UnmarshalJSON(b []byte) error {
 	return cmp.Or(err, asSecret)
 }
 
-// ListFixed returns the headers for httpclient.Endpoint, which checks their names. Templates are empty until
-// FillHeaders.
-func (h Headers[E]) ListFixed() httpx.Headers {
-	if len(h) == 0 {
-		return nil
+// Check validates the names, the literal values and the templates. field is the path of h, and own lists the headers
+// that drm sets itself.
+func (h Headers[E]) Check(field string, defined Secrets, hasToken bool, own ...string) error {
+	var wrong []error
+	for _, name := range slices.Sorted(maps.Keys(h)) {
+		value, _ := h[name].Written.Written()
+		t, path := h[name].Template, field+"."+name
+		switch {
+		case !httpguts.ValidHeaderFieldName(name):
+			wrong = append(wrong, specs.Wrong(field, fmt.Sprintf("has the name %q; use letters, digits and dashes", name)))
+		case slices.ContainsFunc(own, func(s string) bool { return strings.EqualFold(s, name) }):
+			wrong = append(wrong, specs.Wrong(field, fmt.Sprintf("has %s, which a spec cannot set; remove it", name)))
+		case t == nil && !httpguts.ValidHeaderFieldValue(value):
+			wrong = append(wrong, specs.Wrong(path, "contains a line break or another control character; remove it"))
+		}
+		wrong = append(wrong, t.Check(path, defined), CheckTextToken(path, t, hasToken))
 	}
-	fixed := make(httpx.Headers, len(h))
-	for name, value := range h {
-		if fixed[name] = value.Written; value.Template != nil {
-			fixed[name] = specs.Secret{}
+	return errors.Join(wrong...)
+}
+
+// Read returns the headers that are no templates, in a map with room for more. Errors never include a value.
+func (h Headers[E]) Read(room int) (http.Header, error) {
+	header := make(http.Header, len(h)+room)
+	for name, own := range h {
+		if own.Template != nil {
+			continue
+		}
+		value, err := own.Written.Read()
+		if err != nil {
+			return nil, fmt.Errorf("set header %s: %w", name, err)
+		}
+		if !httpguts.ValidHeaderFieldValue(value) {
+			return nil, fmt.Errorf("set header %s: its value contains a line break or another control character", name)
+		}
+		header.Set(name, value)
+	}
+	return header, nil
+}
+
+// find returns the header with the name, in any letter case.
+func (h Headers[E]) find(name string) (_ Header[E], ok bool) {
+	for own, value := range h {
+		if strings.EqualFold(own, name) {
+			return value, true
 		}
 	}
-	return fixed
+	return Header[E]{}, false
 }
 
-// Check returns a spec error for each secret that a template uses and the spec does not define. field is the path of h.
-func (h Headers[E]) Check(field string, defined Secrets) error {
-	var errs []error
-	for name, value := range h {
-		errs = append(errs, value.Template.Check(field+"."+name, defined))
-	}
-	return errors.Join(errs...)
+// Has reports whether there is a header with the name, in any letter case.
+func (h Headers[E]) Has(name string) bool {
+	_, ok := h.find(name)
+	return ok
 }
 
-// CheckToken returns a spec error for each template that uses token, unless the request has one. field is the path of
-// h.
-func (h Headers[E]) CheckToken(field string, hasToken bool) error {
-	var errs []error
-	for name, value := range h {
-		errs = append(errs, CheckTextToken(field+"."+name, value.Template, hasToken))
-	}
-	return errors.Join(errs...)
+// HasFixed is Has for the headers that are no templates.
+func (h Headers[E]) HasFixed(name string) bool {
+	value, ok := h.find(name)
+	return ok && value.Template == nil
 }
 
 // Uses reports whether a placeholder refers to the given field of E.
@@ -88,12 +115,9 @@ func (h Headers[E]) Uses(field string) bool {
 
 // ContentType returns the Content-Type that is written in the spec, or "".
 func (h Headers[E]) ContentType() string {
-	for name, value := range h {
-		if text, _ := value.Written.Written(); strings.EqualFold(name, "Content-Type") {
-			return text
-		}
-	}
-	return ""
+	value, _ := h.find("Content-Type")
+	text, _ := value.Written.Written()
+	return text
 }
 
 // request holds the parts of a request that services want signed, as they are sent. A spec can't always rebuild them:

@@ -53,7 +53,9 @@ func TestHeadersAreLimitedTogether(t *testing.T) {
 func TestSecretsInAURLAreLimited(t *testing.T) {
 	var f Filler[testEnv]
 	err := specs.Decode(fmt.Appendf(nil, `{"key": %q}`, strings.Repeat("a", 1<<20)), &f.Secrets)
-	_, fillErr := f.FillURL("https://a.example/"+strings.Repeat("${secret:key}", 3), nil)
+	var u URL[testEnv]
+	err = errors.Join(err, u.Parse("https://a.example/"+strings.Repeat("${secret:key}", 3)))
+	_, fillErr := f.FillURL(u)
 	if err != nil || !errors.Is(fillErr, expr.ErrHeadTooLarge) {
 		t.Errorf("got %v, %v; want %q", err, fillErr, expr.ErrHeadTooLarge)
 	}

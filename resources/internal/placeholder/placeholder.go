@@ -6,7 +6,8 @@
 //   - A value is escaped for its place, and can't choose the host.
 //   - Whatever is computed from a secret or a token is hidden in errors like the secret itself.
 //
-// Template parses and escapes. This package decides which of its methods applies where.
+// A spec describes a request by embedding Request. Template parses and escapes, and Filler decides which of its methods
+// applies where.
 package placeholder
 
 import (

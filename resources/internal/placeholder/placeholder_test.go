@@ -12,7 +12,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/internal/specs/secrets"
-	"github.com/drm-cluster/drm/resources/internal/httpx"
+	"github.com/drm-cluster/drm/resources/internal/egress"
 )
 
 type testEnv struct {
@@ -28,18 +28,18 @@ func fillIn(place, source string, value any, hidden *secrets.Set) (string, error
 	}
 	switch place {
 	case "url":
-		outline, t, err := ParseURL[testEnv](place, source, f.Secrets)
-		if err != nil {
+		var u URL[testEnv]
+		if err := u.Compile(place, source, f.Secrets, false, (*egress.Network)(nil).CheckURL); err != nil {
 			return "", err
 		}
-		return f.FillURL(outline, t)
+		return f.FillURL(u)
 	case "header":
 		var h Headers[testEnv]
 		if err := specs.Decode([]byte(`{"A": `+strconv.Quote(source)+`}`), &h); err != nil {
 			return "", err
 		}
-		header, err := h.ListFixed().Read()
-		err = errors.Join(err, h.Check("headers", f.Secrets), f.FillHeaders(h, header, http.MethodPost, "https://a.example/p%20q?x=1", []byte("{}")))
+		header, err := h.Read(0)
+		err = errors.Join(err, h.Check("headers", f.Secrets, false), f.FillHeaders(h, header, http.MethodPost, "https://a.example/p%20q?x=1", []byte("{}")))
 		if header["A"] == nil {
 			return "omitted", err
 		}
@@ -104,13 +104,19 @@ func TestTextInAURLStaysText(t *testing.T) {
 		{`/?q="${value}"`, `"`, `/?q="%5C%22"`},
 	} {
 		source := "https://a.example" + c.source
-		outline, _, _ := ParseURL[testEnv]("url", source, nil)
-		plain, invalid := Secrets{"key": {}}.CheckURL("url", outline)
 		filled, err := fillIn("url", source, c.value, nil)
 		sent, parseErr := url.Parse(filled)
-		if err := errors.Join(invalid, httpx.CheckURL("url", plain, "https"), err, parseErr); err != nil || sent.RequestURI() != c.want {
+		if err := errors.Join(err, parseErr); err != nil || sent.RequestURI() != c.want {
 			t.Errorf("%s: got %s, %v; want %s", c.source, sent, err, c.want)
 		}
+	}
+}
+
+// A header value with a line break would inject a second header. It is rejected, and is not in the error.
+func TestHeaderInjection(t *testing.T) {
+	_, err := Headers[Common]{"A": {Written: specs.Literal("x\r\nB: hush")}}.Read(0)
+	if err == nil || strings.Contains(err.Error(), "hush") || !strings.Contains(err.Error(), "header A") {
+		t.Errorf("error %v", err)
 	}
 }
 

@@ -267,6 +267,11 @@ func (t Template[E]) Uses(field string) bool {
 	return false
 }
 
+// HasExpression reports whether a placeholder of t is an expression, and not only a ${secret:name}.
+func (t Template[E]) HasExpression() bool {
+	return slices.ContainsFunc(t, func(p segment[E]) bool { return p.expression != nil })
+}
+
 // Members returns the members of the given field of E that the placeholders refer to. See Expression.Members.
 func (t Template[E]) Members(field string) []string {
 	var names []string

@@ -1,6 +1,7 @@
 package placeholder
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -8,43 +9,71 @@ import (
 	"github.com/drm-cluster/drm/internal/specs"
 )
 
-// ParseURL returns the outline and the template of a spec's URL. The outline has an asterisk for each expression, and
-// stands for the URL in checks, limits and logs. A URL without expressions is its own outline, and has no template.
-func ParseURL[E any](field, raw string, defined Secrets) (outline string, t Template[E], err error) {
-	if t, err = parseURL[E](raw); err != nil {
-		return raw, nil, specs.Wrong(field, describeUnfilled(err))
-	}
-	outline, fixed := t.Outline()
-	if outline == fixed {
-		return raw, nil, nil
-	}
-	return outline, t, errors.Join(Check(field, t, defined),
-		specs.WrongIf(!HasFixedHost(t), field, "has a ${…} before its path: an expression can't choose the host"))
+// URL is a compiled URL of a spec.
+type URL[E any] struct {
+	// Outline stands for the URL in limits and logs. It has an asterisk for each expression, and secrets as written.
+	Outline  string
+	Template Template[E] // nil if the URL has no "${"
 }
 
-// parseURL returns the template of a URL. A literal ${ is percent-encoded, so that in an outline, which is parsed
-// again, each ${ begins a secret.
-func parseURL[E any](raw string) (t Template[E], err error) {
-	err = t.UnmarshalText([]byte(raw))
+// Parse sets u to the URL raw, without validating it. A literal ${ is percent-encoded.
+func (u *URL[E]) Parse(raw string) error {
+	*u = URL[E]{Outline: raw}
+	if !strings.Contains(raw, "${") {
+		return nil
+	}
+	var t Template[E]
+	if err := t.UnmarshalText([]byte(raw)); err != nil {
+		return err
+	}
 	for i := range t {
 		t[i].text = strings.ReplaceAll(t[i].text, "${", "%24%7B")
 	}
-	return t, err
+	u.Template = t
+	if t.HasExpression() {
+		u.Outline, _ = t.Outline()
+	}
+	return nil
+}
+
+// Compile is Parse for the given field of a spec, and returns its spec errors. Unless a placeholder would choose the
+// host, checkURL validates the URL with an asterisk for each placeholder.
+func (u *URL[E]) Compile(field, raw string, defined Secrets, hasToken bool, checkURL func(field, plain string) error) error {
+	if err := u.Parse(raw); err != nil {
+		return specs.Wrong(field, describeUnfilled(err))
+	}
+	errs := errors.Join(Check(field, u.Template, defined), CheckToken(field, u.Template, hasToken))
+	if !HasFixedHost(u.Template) {
+		return errors.Join(errs, specs.Wrong(field, "has a ${…} before its path: an expression can't choose the host"))
+	}
+	var plain strings.Builder
+	for _, p := range u.Template {
+		if p.secret != "" && !hasPath(plain.String()) {
+			return errors.Join(errs, specs.Wrong(field, "has a ${secret:…} before its path; a secret cannot be part of the scheme, host or port"))
+		}
+		plain.WriteString(cmp.Or(p.text, "*"))
+	}
+	return errors.Join(errs, checkURL(field, cmp.Or(plain.String(), raw)))
 }
 
 // HasFixedHost reports whether the path or query of a URL begins before its first expression.
 func HasFixedHost[E any](t Template[E]) bool {
 	outline, fixed := t.Outline()
-	_, rest, _ := strings.Cut(fixed, "://")
-	return outline == fixed || strings.ContainsAny(rest, "/?")
+	return outline == fixed || hasPath(fixed)
 }
 
-// FillURL returns the URL for the results of ParseURL.
-func (f Filler[E]) FillURL(outline string, t Template[E]) (string, error) {
-	if t == nil {
-		return f.Secrets.FillURL(outline)
+// hasPath reports whether the start of a URL reaches its path or query.
+func hasPath(start string) bool {
+	_, rest, _ := strings.Cut(start, "://")
+	return strings.ContainsAny(rest, "/?")
+}
+
+// FillURL returns u with its placeholders filled in. It reads the secrets on every call.
+func (f Filler[E]) FillURL(u URL[E]) (string, error) {
+	if u.Template == nil {
+		return keepEscapes(u.Outline), nil
 	}
-	filled, err := f.fill(t, Template[E].FillURL)
+	filled, err := f.fill(u.Template, Template[E].FillURL)
 	if err != nil {
 		return "", fmt.Errorf("url: %w", err)
 	}

@@ -56,7 +56,7 @@ func (x *exchange) prepare(ctx context.Context) error {
 	if x.spec.Auth == (httpclient.Auth{}) {
 		return x.acquireHost(ctx)
 	}
-	if !hasSameHostName(x.spec.Auth.LoginURL(), x.spec.URL) {
+	if !hasSameHostName(x.spec.Auth.LoginURL(), x.spec.URL.Outline) {
 		if err := x.logIn(ctx); err != nil {
 			return err
 		}
@@ -76,13 +76,13 @@ func hasSameHostName(a, b string) bool {
 
 // logIn gets the token of the request, if it needs one.
 func (x *exchange) logIn(ctx context.Context) error {
-	if x.server != httpx.HostOf(x.spec.URL) {
+	if x.server != httpx.HostOf(x.spec.URL.Outline) {
 		return nil
 	}
 	timeout := limit.WithTimeout(ctx, time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout))
 	defer timeout.Cancel()
 	if _, _, err := x.poster.Authorize(timeout); err != nil {
-		return pipeline.ClassifyError(fmt.Errorf("call %s: %w", x.spec.Secrets.RedactURL(x.URL), err))
+		return pipeline.ClassifyError(fmt.Errorf("call %s: %w", x.spec.RedactURL(x.URL), err))
 	}
 	return nil
 }

@@ -78,7 +78,7 @@ func (r *reporter) ShowTrying(state string, reason error) {
 // Log implements pipeline.Reporter.
 func (r *reporter) Log(level slog.Level, message string, args ...any) {
 	if log := r.env.Log; log.Enabled(r.ctx, level) {
-		names := []any{"kind", r.claim.Key.Kind, "resource", r.claim.Key.ID, "epoch", r.claim.Epoch, "url", httpx.RedactURL(r.spec.URL)}
+		names := []any{"kind", r.claim.Key.Kind, "resource", r.claim.Key.ID, "epoch", r.claim.Epoch, "url", httpx.RedactURL(r.spec.URL.Outline)}
 		log.Log(r.ctx, level, message, append(names, r.secrets.HideArgs(args)...)...)
 	}
 }

@@ -125,7 +125,7 @@ func (x *exchange) doRequest(ctx context.Context) error {
 		x.connector.RecordResponse(x.server, failure)
 		return failure
 	case resp.Status == http.StatusNoContent && x.isStreaming():
-		failure := pipeline.NewFailure(pipeline.RetryBackoff, "open the stream of %s: the server responded 204 No Content, which asks clients not to reconnect", x.spec.Secrets.RedactURL(x.URL))
+		failure := pipeline.NewFailure(pipeline.RetryBackoff, "open the stream of %s: the server responded 204 No Content, which asks clients not to reconnect", x.spec.RedactURL(x.URL))
 		failure.MinDelay = max(x.answer.Asked, time.Duration(x.spec.Interval))
 		return failure
 	}
@@ -135,7 +135,7 @@ func (x *exchange) doRequest(ctx context.Context) error {
 	x.serverTime += time.Since(startedAt)
 	if err := x.openBody(ctx, resp); err != nil {
 		x.result = metrics.PollFailed
-		return fmt.Errorf("read the response of %s: %w", x.spec.Secrets.RedactURL(x.URL), explainInterruption(ctx, err))
+		return fmt.Errorf("read the response of %s: %w", x.spec.RedactURL(x.URL), explainInterruption(ctx, err))
 	}
 	if a := x.answer; !a.Streamed && !resp.Bare && x.rules.MatchResponse(a.Status, a.Header, a.Body) {
 		return x.rejectStatus(false)
@@ -147,7 +147,7 @@ func (x *exchange) doRequest(ctx context.Context) error {
 // that the request was redirected to another origin and carried no credentials.
 func (x *exchange) rejectStatus(bare bool) *pipeline.Failure {
 	a := x.answer
-	f := pipeline.ClassifyResponse("poll "+x.spec.Secrets.RedactURL(a.URL.String()), pipeline.Response{
+	f := pipeline.ClassifyResponse("poll "+x.spec.RedactURL(a.URL.String()), pipeline.Response{
 		Status: a.Status, Header: a.Header, Body: a.Body, Asked: a.Asked, Anonymous: bare, HasLogin: x.spec.Auth.NeedsToken(), Rules: x.rules,
 	})
 	if a.Status == http.StatusNotModified {
@@ -160,7 +160,7 @@ func (x *exchange) rejectStatus(bare bool) *pipeline.Failure {
 // 406 to a request without Accept. Always asking would turn polling into streaming on servers that offer both.
 func (x *exchange) fetch(ctx context.Context) (*httpclient.Response, error) {
 	r := httpclient.Request{
-		Method: x.spec.Method, URL: x.URL, Body: x.Body, Redirects: maxRedirects,
+		Method: x.spec.Method, URL: x.URL, Body: x.Body, Redirects: maxRedirects, Fill: x.Fill,
 		Header: http.Header{"Accept-Encoding": {"gzip"}}, Default: http.Header{"User-Agent": {x.env.Agent}},
 		Finite: x.Events == nil || x.stream.Mode == stream.Never || x.stream.Finite && !x.isStreaming(),
 	}
@@ -168,11 +168,6 @@ func (x *exchange) fetch(ctx context.Context) (*httpclient.Response, error) {
 	for _, h := range [...][2]string{{"Last-Event-ID", x.LastID}, {"If-None-Match", x.ETag}, {"If-Modified-Since", x.LastModified}} {
 		if h[1] != "" {
 			r.Header.Set(h[0], h[1])
-		}
-	}
-	if x.Prepare != nil {
-		if err := x.Prepare(&r); err != nil {
-			return nil, pipeline.NewFailure(pipeline.RetryBackoff, "poll: %w", err)
 		}
 	}
 	if len(r.Body) > 0 && json.Valid(r.Body) {

@@ -59,7 +59,7 @@ func NewLoop(ctx context.Context, env *kindenv.Env, spec *Spec, c cluster.Claim,
 	now := time.Now()
 	l := &Loop{
 		env: env, ctx: ctx, claim: c, spec: spec, schedule: newSchedule(spec, c, now), condition: cluster.Condition{State: control.StateReady},
-		stream: events, group: cmp.Or(spec.HostLimit.Group, httpx.HostOf(spec.URL)),
+		stream: events, group: cmp.Or(spec.HostLimit.Group, httpx.HostOf(spec.URL.Outline)),
 		poster: env.Clients.Open(&httpclient.Target{Endpoint: spec.Endpoint}, spec.Network, 0, cache), secrets: cache.Secrets, rules: cache.Rules,
 	}
 	env.Clients.ShareToken(cache, l.poster)

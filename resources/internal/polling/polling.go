@@ -31,13 +31,26 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/egress"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/pacing"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
 )
 
 // maxRedirects is the maximum number of redirects that a GET follows.
 const maxRedirects = 5
 
+// Env is the environment of the placeholders in url, query, headers and body. Its time is that of the first page, so
+// that all pages belong to one time window, unless the requests are signed.
+type Env struct {
+	placeholder.Common
+	Cursor string `expr:"cursor"` // the value that cursor.param would send
+	Next   any    `expr:"next"`   // the result of pagination.next for this page; nil on the first
+	Page   int    `expr:"page"`
+
+	PollTime time.Time `expr:"poll_time"` // the time of the first page, also if the requests are signed
+}
+
 // Spec holds the request and schedule fields that all polling kinds share. Start from Defaults.
 type Spec struct {
+	placeholder.Request[Env]
 	httpclient.Endpoint
 
 	Method  string         `json:"method" oneof:"GET POST"`
@@ -89,11 +102,11 @@ func Defaults() Spec {
 	}
 }
 
-// Check validates the fields without accessing files or the network.
+// Check compiles the URL, and validates the fields without accessing files or the network.
 func (s *Spec) Check() error {
 	return errors.Join(
 		s.Network.Check(),
-		s.Endpoint.Check(&s.Network, "Accept-Encoding", "If-Modified-Since", "If-None-Match"),
+		s.Endpoint.Check(&s.Request, s.Auth.NeedsToken(), &s.Network, "Accept-Encoding", "If-Modified-Since", "If-None-Match"),
 		specs.WrongIf(s.Body != "" && s.Method != http.MethodPost, "body", `is given, but method is not "POST"`),
 		specs.WrongIf(s.Interval < s.MinInterval, "interval", fmt.Sprintf("is below min_interval, which is %s", time.Duration(s.MinInterval))),
 		specs.WrongIf(s.Jitter < 0 || s.Jitter > 1, "jitter", "is out of range; it must be from 0 to 1"),

@@ -17,6 +17,7 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/stream"
+	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
 // Validators are the values of a response that make the next request conditional (RFC 9110, section 8.8). They are sent
@@ -67,8 +68,8 @@ type Question struct {
 	// stream is read as an ordinary body.
 	Events func([]stream.Event) error
 	LastID string // sent as Last-Event-ID
-	// Prepare, if not nil, may change the request once the limits have admitted it, as for a signature with the time.
-	Prepare func(*httpclient.Request) error
+	// Fill is httpclient.Request.Fill. It is called once the limits have admitted the request, so a signature is fresh.
+	Fill func(*httpclient.Request, tokens.Access) error
 }
 
 // Ask makes a request when the limits admit it. Its error is a *pipeline.Failure, an error of q.Events, or the cause of

@@ -29,7 +29,7 @@ func (l *Loop) readStream(q Question, body io.Reader, abort func()) error {
 	if deliveryErr != nil || errors.Is(err, stream.ErrClosed) {
 		return deliveryErr
 	}
-	failure := pipeline.NewFailure(pipeline.RetryBackoff, "read the stream of %s: %w", l.spec.Secrets.RedactURL(q.URL), err)
+	failure := pipeline.NewFailure(pipeline.RetryBackoff, "read the stream of %s: %w", l.spec.RedactURL(q.URL), err)
 	if errors.Is(err, stream.ErrSilent) {
 		failure.State = control.StateSilent
 	}

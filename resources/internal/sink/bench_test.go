@@ -40,6 +40,9 @@ func BenchmarkHTTP(b *testing.B) {
 	if err := spec.UnmarshalJSON([]byte(`{"type": "http", "url": "http://` + l.Addr().String() + `", "batch": {"max": 100}}`)); err != nil {
 		b.Fatal(err)
 	}
+	if err := spec.Check(); err != nil {
+		b.Fatal(err)
+	}
 	s := NewSet(Options{Clients: clients}).open(spec, ignore)
 	messages := sampleMessages(100)
 	for i := range messages {

@@ -29,11 +29,10 @@ import (
 // httpSpec is the spec of a sink of type "http".
 type httpSpec struct {
 	remoteSpec
+	placeholder.Request[placeholder.Common]
 	httpclient.Target
 
-	// Headers replaces the field of httpclient.Target, because its values may be templates.
-	Headers placeholder.Headers[placeholder.Common] `json:"headers"`
-	Network egress.Network                          `json:"network"`
+	Network egress.Network `json:"network"`
 }
 
 // defaultDataBatch is the default of batch.max for the formats jsonl and json_array.
@@ -46,22 +45,10 @@ func defaultHTTP() *httpSpec {
 	return &httpSpec{remoteSpec: defaultRemote(metrics.SinkHTTP, 1), Target: httpclient.DefaultTarget()}
 }
 
-// splitTarget returns the parts of the target that are the same in every request, and its templates. The error
-// concerns the placeholders in the URL.
-func (h *httpSpec) splitTarget() (httpclient.Target, placeholder.Target[placeholder.Common], error) {
-	templates, err := placeholder.ParseTarget("url", h.URL, h.Headers, h.Secrets, h.Auth.NeedsToken())
-	fixed := h.Target
-	fixed.URL, fixed.Headers = templates.Outline, h.Headers.ListFixed()
-	return fixed, templates, err
-}
-
 func (h *httpSpec) check() error {
-	fixed, _, err := h.splitTarget()
-	if err == nil {
-		err = fixed.Check(&h.Network)
-	}
+	err := h.Target.Check(&h.Request, &h.Network)
 	var unfilled error
-	if found := namePlaceholder.FindStringSubmatch(fixed.URL); found != nil {
+	if found := namePlaceholder.FindStringSubmatch(h.URL.Outline); found != nil {
 		unfilled = specs.Overlooked("url", "has "+found[1]+", which is not replaced in a URL; write the value itself, or %7B for a brace")
 	}
 	return errors.Join(
@@ -70,24 +57,19 @@ func (h *httpSpec) check() error {
 			`is above 1, but the format "raw" has one message per request; set format to "jsonl" or "json_array"`),
 		specs.WrongIf(h.Method == http.MethodGet, "method", "is GET, which has no body for the messages"),
 		err,
-		h.Headers.Check("headers", h.Secrets),
-		h.Headers.CheckToken("headers", h.Auth.NeedsToken()),
 		h.Network.Check(),
 	)
 }
 
 func (h *httpSpec) open(to Sink) target {
-	fixed, templates, _ := h.splitTarget() // check reports the error
-	return &httpTarget{poster: to.set.Clients.Open(&fixed, h.Network, 0, to.tokens), spec: h, fixed: &fixed, templates: templates, hidden: to.tokens.Secrets}
+	return &httpTarget{poster: to.set.Clients.Open(&h.Target, h.Network, 0, to.tokens), spec: h, hidden: to.tokens.Secrets}
 }
 
 // httpTarget sends messages over HTTP, one message or one batch per request.
 type httpTarget struct {
-	poster    *httpclient.Poster
-	spec      *httpSpec
-	fixed     *httpclient.Target // see splitTarget
-	templates placeholder.Target[placeholder.Common]
-	hidden    *secrets.Set // of the run
+	poster *httpclient.Poster
+	spec   *httpSpec
+	hidden *secrets.Set // of the run
 
 	// retryAt is the time before which the receiver wants no requests, according to Retry-After. It also applies to
 	// later messages.
@@ -103,7 +85,7 @@ func (t *httpTarget) findSilentServer(err error) string {
 	if !errors.As(err, new(*httpclient.Error)) || tokens.IsRejection(err) {
 		return ""
 	}
-	return httpx.HostOf(t.fixed.URL)
+	return httpx.HostOf(t.spec.URL.Outline)
 }
 
 // send makes one request. A batch is accepted or rejected as a whole.
@@ -122,7 +104,7 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 	timeout := limit.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
 	defer timeout.Cancel()
 	header := http.Header{}
-	if !t.fixed.Headers.Has("Content-Type") {
+	if !t.spec.Headers.Has("Content-Type") {
 		header.Set("Content-Type", content)
 	}
 	header.Set(cluster.FenceHeader, strconv.FormatInt(batch[0].Epoch, 10))
@@ -148,10 +130,10 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 // newMessage returns the message for one request, which fills in the spec's placeholders when it is sent.
 func (t *httpTarget) newMessage(id string, header http.Header, body []byte) httpclient.Message {
 	m := httpclient.Message{ID: id, Header: header, Body: body}
-	if t.templates.JoinTemplates() != nil {
+	if !t.spec.IsFixed() {
 		m.Fill = func(h http.Header, token string) (string, error) {
 			f := placeholder.Filler[placeholder.Common]{Values: placeholder.Common{Time: time.Now(), Token: token}, Secrets: t.spec.Secrets, Hidden: t.hidden}
-			return f.FillTarget(&t.templates, h, t.spec.Method, body)
+			return f.FillRequest(&t.spec.Request, h, t.spec.Method, body)
 		}
 	}
 	return m
@@ -168,7 +150,7 @@ func isHangUp(err error) bool {
 // fixed at the receiver and is retried.
 func (t *httpTarget) classifyResponse(batch []Message, resp *httpclient.Answer) error {
 	failed := &responseError{
-		target:     httpx.RedactURL(t.fixed.URL),
+		target:     httpx.RedactURL(t.spec.URL.Outline),
 		status:     resp.Status,
 		unclear:    resp.Unclear,
 		toLogin:    resp.ToLogin,

@@ -58,7 +58,7 @@ func sampleMessages(n int) []Message {
 func readSpec(t *testing.T, text string) Spec {
 	t.Helper()
 	var s Spec
-	if err := s.UnmarshalJSON([]byte(text)); err != nil {
+	if err := errors.Join(s.UnmarshalJSON([]byte(text)), s.Check()); err != nil {
 		t.Fatal(err)
 	}
 	return s
