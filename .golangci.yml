@@ -28,7 +28,7 @@ linters:
     forbidigo:
       analyze-types: true
       forbid:
-        - pattern: ^(lease\.Store|cluster\.Store|control\.Store)\.(Commit|Read|List|Count|Follow|FollowRange|Silence)$|^cluster\.(Look|Watch|Retry)$
+        - pattern: ^(lease\.Store|cluster\.Store|control\.Store)\.(Commit|Read|List|Count|Follow|FollowRange|Silence)$|^cluster\.(TakeSnapshot|Watch|Retry)$
           msg: operations and reports belong to internal/control
         - pattern: ^context\.With(Timeout|Deadline)(Cause)?$
           msg: kinds and sinks use limit.WithTimeout, which checks the lease and excludes waits for a turn

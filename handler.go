@@ -163,8 +163,8 @@ func (r *runner) Run(ctx context.Context, c cluster.Claim) error {
 func (r *runner) callHandler(ctx context.Context, c cluster.Claim) error {
 	resource := &Resource{
 		Kind: c.Key.Kind, ID: c.Key.ID, Epoch: c.Epoch, Spec: c.Spec,
-		node: r.node, claim: c, run: ctx, held: c.Held, runState: r.node.Book().Page(c), stateLock: make(chan struct{}, 1),
-		pacer: limit.NewPacer(ctx), health: c.Guard.TrackHealth(),
+		node: r.node, claim: c, run: ctx, held: c.Held, runState: r.node.Batcher().Open(c), stateLock: make(chan struct{}, 1),
+		pacer: limit.NewPacer(ctx), health: c.Hooks.TrackHealth(),
 	}
 	defer resource.runState.Close()
 	defer r.node.Reporter().Set(c.Key, c.Epoch, "")

@@ -182,7 +182,9 @@ func (o *Options) nodeConfig() (node.Config, error) {
 		cfg.WaitForEtcd = node.WaitWhileUnreachable(etcd.Endpoints)
 	}
 	if isSupervised() {
-		cfg.NewLeaseReporter = func(log *slog.Logger) func(cluster.Guarded) { return newLeaseReporter(etcd, cas.certificates(), log) }
+		cfg.NewLeaseReporter = func(log *slog.Logger) func(cluster.LeaseReport) {
+			return newLeaseReporter(etcd, cas.certificates(), log)
+		}
 	}
 	return cfg, err
 }

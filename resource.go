@@ -40,7 +40,7 @@ type Resource struct {
 	pacer  limit.Pacer
 	health *stall.Health
 
-	runState  *state.Page
+	runState  *state.RunState
 	stateLock chan struct{} // a semaphore that guards runState and isSettled
 	isSettled bool          // this run has looked for a prune to settle; see readOwnValue
 }

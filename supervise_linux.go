@@ -27,7 +27,7 @@ func startSupervisor() (reason string) {
 		return err.Error()
 	case pipe != nil:
 		supervisorPipe = pipe
-		supervisorPipe.Report(cluster.Guarded{})
+		supervisorPipe.Report(cluster.LeaseReport{})
 		go exitWithSupervisor(gone)
 		return ""
 	case flag.Lookup("test.v") != nil:
@@ -66,6 +66,6 @@ func isTraced() bool {
 
 // newLeaseReporter sends etcd's connection settings to the supervisor, and returns a callback that reports lease
 // deadlines to it.
-func newLeaseReporter(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
+func newLeaseReporter(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.LeaseReport) {
 	return supervisorPipe.NewLeaseReporter(cfg, roots, log)
 }

@@ -14,7 +14,7 @@ import (
 // which the supervisor needs to end the worker's term only after all of them have exited.
 func startSupervisor() (reason string) { return "the supervisor needs Linux" }
 
-func newLeaseReporter(lease.Config, []*x509.Certificate, *slog.Logger) func(cluster.Guarded) {
+func newLeaseReporter(lease.Config, []*x509.Certificate, *slog.Logger) func(cluster.LeaseReport) {
 	return nil
 }
 

@@ -38,10 +38,10 @@ func (l *Loop) findFlushTime(isOptional bool, now Instant) time.Duration {
 
 // grantStop sets the terms on which the hold's run stops for the given cause.
 func (l *Loop) grantStop(h *hold, why error, now Instant) {
-	stop := h.run.guard.FindStop()
+	stop := h.run.hooks.FindStop()
 	stop.FlushUntil = time.Now().Add(l.findFlushTime(stop.IsOptional, now))
 	stop.KeepsBuffer = errors.Is(why, ErrChanged) && l.keepsBuffer(h)
-	h.run.guard.SetStop(stop)
+	h.run.hooks.SetStop(stop)
 }
 
 // hurryStop turns the stop for an optional move into an ordinary one, once an operator is waiting for the run.
@@ -49,15 +49,15 @@ func (l *Loop) hurryStop(h *hold, now Instant) {
 	if h.run == nil {
 		return
 	}
-	if stop := h.run.guard.FindStop(); stop.IsOptional && l.mustStop(h) {
-		h.run.guard.SetStop(stall.Stop{FlushUntil: times.Earlier(stop.FlushUntil, time.Now().Add(l.findFlushTime(false, now)))})
+	if stop := h.run.hooks.FindStop(); stop.IsOptional && l.mustStop(h) {
+		h.run.hooks.SetStop(stall.Stop{FlushUntil: times.Earlier(stop.FlushUntil, time.Now().Add(l.findFlushTime(false, now)))})
 	}
 }
 
 // isFlushing reports whether the hold's run is a feed that takes longer than a usual stop to deliver its buffer.
 func (l *Loop) isFlushing(h *hold, now Instant) bool {
 	r := h.run
-	return r != nil && r.stopCause != nil && r.guard.HasJudge() && now.Sub(r.stopAt) > l.term.timing.stop
+	return r != nil && r.stopCause != nil && r.hooks.HasJudge() && now.Sub(r.stopAt) > l.term.timing.stop
 }
 
 // announceFlush emits Flushing, once for a run.
@@ -70,14 +70,14 @@ func (l *Loop) announceFlush(h *hold, now Instant) {
 
 // keepsBuffer reports whether h is passing a buffer from one run to the next, or is about to, and may stay on this node.
 func (l *Loop) keepsBuffer(h *hold) bool {
-	passes := h.leftover != nil || h.run != nil && h.specChanged && h.run.guard.HasJudge() && readSame(h.run.spec, h.spec)
+	passes := h.leftover != nil || h.run != nil && h.specChanged && h.run.hooks.HasJudge() && readSame(h.run.spec, h.spec)
 	return passes && !l.mustLeave(h)
 }
 
 // collectLeftover takes the buffer and the losses that the returned run r has left, or has been stopped too early to take.
 func (h *hold) collectLeftover(r *run) {
-	h.lostAtStop = r.guard.TakeLost()
-	if left := r.guard.TakeLeftover(); left != nil {
+	h.lostAtStop = r.hooks.TakeLost()
+	if left := r.hooks.TakeLeftover(); left != nil {
 		h.leftover = &leftover{left, r.spec}
 	}
 }
@@ -85,11 +85,11 @@ func (h *hold) collectLeftover(r *run) {
 // passLeftover gives r the losses of the last run, and its buffer unless another edit has changed what the resource reads.
 func (h *hold) passLeftover(r *run) {
 	if h.leftover != nil && readSame(h.leftover.spec, r.spec) {
-		r.guard.PutLeftover(h.leftover.Leftover)
+		r.hooks.PutLeftover(h.leftover.Leftover)
 		h.leftover = nil
 	}
 	h.discardLeftover()
-	r.guard.AddLost(h.lostAtStop)
+	r.hooks.AddLost(h.lostAtStop)
 }
 
 // discardLeftover gives up the buffer of the last run, if the hold has one.

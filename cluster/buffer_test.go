@@ -41,13 +41,13 @@ func (r *bufferingRunner) Run(ctx context.Context, c cluster.Claim) error {
 	if !strings.Contains(string(c.Spec), "sink") {
 		return r.stallingRunner.Run(ctx, c)
 	}
-	guard := c.Guard
-	guard.SetJudge(func() stall.Verdict { return stall.Stay })
-	if guard.TakeLeftover() != nil {
+	hooks := c.Hooks
+	hooks.SetJudge(func() stall.MoveVerdict { return stall.Stay })
+	if hooks.TakeLeftover() != nil {
 		r.record("taken on %s", c.Node)
 	}
 	<-ctx.Done()
-	stop := guard.FindStop()
+	stop := hooks.FindStop()
 	if !stop.KeepsBuffer {
 		left := time.Until(stop.FlushUntil)
 		if times.Sleep(c.Held, left) == nil {
@@ -58,7 +58,7 @@ func (r *bufferingRunner) Run(ctx context.Context, c cluster.Claim) error {
 	if r.atStop != nil {
 		r.atStop()
 	}
-	guard.PutLeftover(&stall.Leftover{Discard: func() { r.record("discarded") }})
+	hooks.PutLeftover(&stall.Leftover{Discard: func() { r.record("discarded") }})
 	return times.Sleep(c.Held, 3*time.Second)
 }
 

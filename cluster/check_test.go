@@ -122,12 +122,12 @@ func TestSpecsAreComparedExactly(t *testing.T) {
 	})
 }
 
-// strictRunner rejects specs that contain "wrong", and rejects those that contain "stale" with an Overlooked error.
+// strictRunner rejects specs that contain "wrong", and rejects those that contain "stale" with a tolerated error.
 type strictRunner struct{ rigRunner }
 
 type staleError struct{ error }
 
-func (staleError) Overlooked() bool { return true }
+func (staleError) IsTolerated() bool { return true }
 
 func (strictRunner) Check(spec json.RawMessage) error {
 	for _, word := range []string{"wrong", "stale"} {
@@ -224,7 +224,7 @@ func TestSharedFieldsAreReadExactly(t *testing.T) {
 	if _, err := cluster.ReadShared([]byte("{\x00}\x00")); err == nil || !strings.Contains(err.Error(), "UTF-16") {
 		t.Errorf("UTF-16 that doesn't say so: %v", err)
 	}
-	if err := errors.Join(staleError{errors.New("x")}); !cluster.IsOverlooked(err) {
+	if err := errors.Join(staleError{errors.New("x")}); !cluster.IsTolerated(err) {
 		t.Error("an error that wraps an overlooked one is not known as such")
 	}
 }

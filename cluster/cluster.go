@@ -94,7 +94,7 @@ type Node struct {
 	Scheme   string            `json:"scheme,omitempty"`   // https if the listener uses TLS; empty: http
 	TTL      Duration          `json:"ttl"`
 	Intake   Intake            `json:"intake"`
-	Life     Life              `json:"life"`
+	Process  ProcessIdentity   `json:"life"`
 	Leaving  bool              `json:"leaving,omitempty"`
 	// revision of the drain cordon that the node has acknowledged; it bids no more
 	Draining int64 `json:"draining,string,omitempty"`
@@ -156,10 +156,10 @@ type Intake struct {
 	Quota int     `json:"quota"`
 }
 
-// Life identifies a process, so that another process on the same machine can prove it dead: the boot and pid namespace
-// are the same, and the pid is absent or has another start time. Machine proves nothing, because a cloned machine has
-// the same value.
-type Life struct {
+// ProcessIdentity identifies a process, so that another process on the same machine can prove it dead: the boot and pid
+// namespace are the same, and the pid is absent or has another start time. Machine proves nothing, because a cloned
+// machine has the same value.
+type ProcessIdentity struct {
 	Machine string `json:"machine,omitempty"`
 	Boot    string `json:"boot,omitempty"`
 	PIDNS   string `json:"pidns,omitempty"`
@@ -167,14 +167,14 @@ type Life struct {
 	Started uint64 `json:"started,omitempty"` // /proc/PID/stat field 22
 }
 
-// Verdict is the result of checking whether the process identified by a Life is running.
-type Verdict int
+// Liveness is the result of checking whether the process with a ProcessIdentity is running.
+type Liveness int
 
-// The verdicts. Only Dead lets a node revoke the leases of an earlier process with its id.
+// The values of Liveness. Only Dead lets a node revoke the leases of an earlier process with its id.
 const (
-	Unknown Verdict = iota // can't be determined from this process: wait for the lease to expire
-	Alive                  // the process is running on this machine
-	Dead                   // the process has exited
+	Unknown Liveness = iota // can't be determined from this process: wait for the lease to expire
+	Alive                   // the process is running on this machine
+	Dead                    // the process has exited
 )
 
 // ClaimValue is the value of a claim key. It describes the claim but does not define ownership: the lease of the key

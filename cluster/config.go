@@ -43,21 +43,21 @@ type Config struct {
 	// Begin, if not nil, is called on each run's goroutine before the runner. Wrapping the Runner would have the same
 	// effect, but would add a frame to the stacks of thousands of idle runs.
 	Begin func(Claim)
-	// Judge checks whether the process of an earlier term with this node's id is alive. If it is nil, the verdict is
+	// Judge checks whether the process of an earlier term with this node's id is alive. If it is nil, the result is
 	// always Unknown.
-	Judge func(Life) Verdict
+	Judge func(ProcessIdentity) Liveness
 	// Observe is called with every event, in order. Only Stuck events can come from outside the loop's goroutine.
 	// Observe must not block, and may be called from two goroutines concurrently.
 	Observe func(Event)
-	// Guard is called before a lease is first used and whenever the trust deadline moves, so that a supervisor can kill
-	// this process if it hangs. It may be called from several goroutines and must not block.
-	Guard func(Guarded)
+	// ReportLeases is called before a lease is first used and whenever the trust deadline moves, so that a supervisor
+	// can kill this process if it hangs. It may be called from several goroutines and must not block.
+	ReportLeases func(LeaseReport)
 	// Exit terminates the process because a runner has outlived its trust deadline. It must not return.
 	Exit func(error)
-	// OutliveNaps is for programs that no supervisor restarts. If the process was stopped (SIGSTOP) or its machine
-	// suspended past the trust deadline, it cancels its runners when it resumes and gives them the stop budget from
-	// then. Without OutliveNaps such a process exits immediately.
-	OutliveNaps bool
+	// SurvivesSuspension is for programs that no supervisor restarts. If the process was stopped (SIGSTOP) or its
+	// machine suspended past the trust deadline, it cancels its runners when it resumes and gives them the stop budget
+	// from then. Without SurvivesSuspension such a process exits immediately.
+	SurvivesSuspension bool
 }
 
 // Validate checks the configuration and fills in defaults.
@@ -94,11 +94,11 @@ func (c *Config) setDefaults() {
 	if c.Observe == nil {
 		c.Observe = func(Event) {}
 	}
-	if c.Guard == nil {
-		c.Guard = func(Guarded) {}
+	if c.ReportLeases == nil {
+		c.ReportLeases = func(LeaseReport) {}
 	}
 	if c.Judge == nil {
-		c.Judge = func(Life) Verdict { return Unknown }
+		c.Judge = func(ProcessIdentity) Liveness { return Unknown }
 	}
 	if c.Exit == nil {
 		c.Exit = func(err error) { panic(err) }

@@ -85,7 +85,7 @@
 //   - A deposed leader keeps acknowledging renewals. It serves no read, so trust ends before its successor lets the
 //     leases expire.
 //   - A paused leader resumes and revokes inherited leases. The holder's key has moved to a new lease and names them,
-//     so other nodes wait, even those that join afterwards (election.go:findRevokedLeases).
+//     so other nodes wait, even those that join afterwards (election.go:startRevocationWaits).
 //   - An operator deletes a claim. The holder may not know yet, so other nodes wait (fold.go:deletionCooldown).
 //
 // # Files

@@ -165,9 +165,9 @@ type revocationWait struct {
 	until  Instant // the end of that wait
 }
 
-// findRevokedLeases starts a wait for each lease that a live peer names as inherited and that has no claims. It is
+// startRevocationWaits starts a wait for each lease that a live peer names as inherited and that has no claims. It is
 // called after a listing.
-func (v *view) findRevokedLeases(now Instant) {
+func (v *view) startRevocationWaits(now Instant) {
 	for _, p := range v.members {
 		found := false
 		for _, s := range p.Inherited {

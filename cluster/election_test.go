@@ -233,7 +233,9 @@ func TestFailoverAfterAnElection(t *testing.T) {
 		"worker killed": {func(s *sim) { s.crash("a", true) }, time.Second},
 		"restarted": {func(s *sim) {
 			s.crash("a", false)
-			s.start("a", func(cfg *cluster.Config) { cfg.Judge = func(cluster.Life) cluster.Verdict { return cluster.Dead } })
+			s.start("a", func(cfg *cluster.Config) {
+				cfg.Judge = func(cluster.ProcessIdentity) cluster.Liveness { return cluster.Dead }
+			})
 		}, 2 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -34,18 +34,18 @@ func TestOnlyALongFlushIsAnnounced(t *testing.T) {
 type losingRunner struct{ bufferingRunner }
 
 func (r *losingRunner) Run(ctx context.Context, c cluster.Claim) error {
-	guard := c.Guard
-	guard.SetJudge(func() stall.Verdict { return stall.Stay })
-	guard.TakeLeftover()
-	if lost := guard.TakeLost(); lost > 0 {
+	hooks := c.Hooks
+	hooks.SetJudge(func() stall.MoveVerdict { return stall.Stay })
+	hooks.TakeLeftover()
+	if lost := hooks.TakeLost(); lost > 0 {
 		r.record("lost %d", lost)
 	}
-	if <-ctx.Done(); !guard.FindStop().KeepsBuffer {
-		guard.AddLost(7)
+	if <-ctx.Done(); !hooks.FindStop().KeepsBuffer {
+		hooks.AddLost(7)
 		return nil
 	}
 	r.atStop()
-	guard.PutLeftover(&stall.Leftover{Count: 7, Discard: func() {}})
+	hooks.PutLeftover(&stall.Leftover{Count: 7, Discard: func() {}})
 	return times.Sleep(c.Held, time.Second)
 }
 

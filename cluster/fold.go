@@ -86,7 +86,7 @@ func (v *view) fold(b Batch, now Instant, onRecord func(*slot, Record)) {
 	}
 	if b.Complete {
 		v.endListing(b.Rev, st)
-		v.findRevokedLeases(now)
+		v.startRevocationWaits(now)
 	}
 	v.updateRevocationWait(now)
 	v.freshAt = max(v.freshAt, b.Fresh)

@@ -190,7 +190,7 @@ func TestGapAfterACrashThatNoNodeSaw(t *testing.T) {
 		cut(true, g.join("a")...)
 		key, _ := g.memory.Get(cluster.NodePath("a"))
 		crashed := time.Now()
-		if err := cluster.EndTerm(t.Context(), g.memory.Client("supervisor"), cluster.Guarded{Node: "a", Term: key.Lease.Term()}, "it was killed", 0); err != nil {
+		if err := cluster.EndTerm(t.Context(), g.memory.Client("supervisor"), cluster.LeaseReport{Node: "a", Term: key.Lease.Term()}, "it was killed", 0); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Second)

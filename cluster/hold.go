@@ -171,7 +171,7 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 	}
 	l.markDirty(h)
 	delete(l.view.balance.excluded, h.slot) // those nodes may be able to run the new spec
-	if err != nil && !(IsOverlooked(err) && l.mayHaveRun(h, rev)) {
+	if err != nil && !(IsTolerated(err) && l.mayHaveRun(h, rev)) {
 		switch {
 		case h.spec != nil && h.isBlocked() && errors.Is(err, errCheckOverdue):
 			return // the recorded outcome applies until Check returns
@@ -474,7 +474,7 @@ func (l *Loop) readLastGood(h *hold) {
 
 // onLastGood adopts the last valid spec that an earlier holder stored, if err shows that it passed Check.
 func (l *Loop) onLastGood(h *hold, spec []byte, err error) {
-	if h.spec == nil && h.isBlocked() && (err == nil || IsOverlooked(err)) {
+	if h.spec == nil && h.isBlocked() && (err == nil || IsTolerated(err)) {
 		h.spec, h.specRev = spec, 1 // any revision older than the rejected spec's
 		l.markDirty(h)
 	}

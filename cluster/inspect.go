@@ -168,9 +168,9 @@ type PendingInfo struct {
 	Since  time.Time `json:"since"`
 }
 
-// Hindered replaces the Detail of a resource that is waiting to be claimed with by, the reason why the store accepts no
-// writes. It does nothing if p or by is nil.
-func (p *PendingInfo) Hindered(by error) {
+// SetWriteError replaces the Detail of a resource that is waiting to be claimed with by, the reason why the store
+// accepts no writes. It does nothing if p or by is nil.
+func (p *PendingInfo) SetWriteError(by error) {
 	if p != nil && by != nil && p.Reason == UnheldWaiting {
 		p.Detail = by.Error()
 	}

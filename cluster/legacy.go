@@ -26,11 +26,11 @@ func SplitLegacyError(text string) (err, lastLine string) {
 	return text, ""
 }
 
-// IsOverlooked reports whether an error from Check concerns only a mistake that earlier versions of the kind accepted:
-// an error in its chain has an Overlooked method that returns true.
-func IsOverlooked(err error) bool {
-	var o interface{ Overlooked() bool }
-	return errors.As(err, &o) && o.Overlooked()
+// IsTolerated reports whether an error from Check concerns only a mistake that earlier versions of the kind accepted:
+// an error in its chain has an IsTolerated method that returns true.
+func IsTolerated(err error) bool {
+	var o interface{ IsTolerated() bool }
+	return errors.As(err, &o) && o.IsTolerated()
 }
 
 // mayHaveRun reports whether the spec at rev may have been run by an earlier version with laxer validation: it predates

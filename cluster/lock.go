@@ -28,16 +28,16 @@ type LockerConfig struct {
 	// the control range. It lists the keys if it can't tell their changes.
 	Follow func(ctx context.Context, below string, after int64, out chan<- Batch) error
 
-	// Clock, SleepUntil, TTL, Slack, StopBudget, Exit and OutliveNaps are as in Config.
-	Clock       func() Instant
-	SleepUntil  func(context.Context, Instant)
-	TTL, Slack  time.Duration
-	StopBudget  time.Duration
-	Exit        func(error)
-	OutliveNaps bool
-	// NewGuard returns a Config.Guard for exclusive use by one term, or nil if there is no supervisor. NewGuard may be
-	// nil.
-	NewGuard func() func(Guarded)
+	// Clock, SleepUntil, TTL, Slack, StopBudget, Exit and SurvivesSuspension are as in Config.
+	Clock              func() Instant
+	SleepUntil         func(context.Context, Instant)
+	TTL, Slack         time.Duration
+	StopBudget         time.Duration
+	Exit               func(error)
+	SurvivesSuspension bool
+	// NewLeaseReporter returns a Config.ReportLeases for exclusive use by one term, or nil if there is no supervisor.
+	// NewLeaseReporter may be nil.
+	NewLeaseReporter func() func(LeaseReport)
 	// Retrying is called when a call of Lock queues again for the first time, with the reason. It may be nil.
 	Retrying func(name string, err error)
 }
@@ -80,7 +80,7 @@ type Locker struct {
 	mu             sync.Mutex       // also guards the leases of all terms
 	current        *lockTerm        // that new attempts use; nil: they begin one
 	revoking       map[LeaseID]bool // leases whose release is in progress
-	spareReporters []func(Guarded)
+	spareReporters []func(LeaseReport)
 	backoff        backoff // while current is nil, it belongs to the holder of opening
 }
 
@@ -96,7 +96,7 @@ func NewLocker(cfg LockerConfig) *Locker {
 	c := &k.termConfig
 	*c = Config{
 		Store: cfg.Store, Clock: cfg.Clock, TTL: cfg.TTL, Slack: cfg.Slack, StopBudget: cfg.StopBudget,
-		SleepUntil: cfg.SleepUntil, Exit: cfg.Exit, OutliveNaps: cfg.OutliveNaps,
+		SleepUntil: cfg.SleepUntil, Exit: cfg.Exit, SurvivesSuspension: cfg.SurvivesSuspension,
 	}
 	c.setDefaults()
 	// A lock falls free when its lease expires, so the TTL must cover the slack.
@@ -289,7 +289,7 @@ func (k *Locker) reserveLease() (*lockTerm, LeaseID) {
 // beginTerm begins a term, makes it the current one, and returns it with its first lease.
 func (k *Locker) beginTerm(ctx context.Context) (*lockTerm, *lease, error) {
 	cfg := k.termConfig
-	cfg.Guard = k.takeReporter()
+	cfg.ReportLeases = k.takeReporter()
 	t := &lockTerm{term: newTerm(&cfg, nil), attempts: 1}
 	t.lockPath = &k.lastPath
 	ctx, cancel := context.WithTimeout(ctx, t.timing.ttl)
@@ -313,17 +313,17 @@ func (k *Locker) beginTerm(ctx context.Context) (*lockTerm, *lease, error) {
 
 // takeReporter returns the callback through which a new term reports its leases and trust deadline to the supervisor.
 // Callbacks are reused, because a supervisor opens a connection for each.
-func (k *Locker) takeReporter() (reporter func(Guarded)) {
+func (k *Locker) takeReporter() (reporter func(LeaseReport)) {
 	k.mu.Lock()
 	if last := len(k.spareReporters) - 1; last >= 0 {
 		reporter, k.spareReporters = k.spareReporters[last], k.spareReporters[:last]
 	}
 	k.mu.Unlock()
-	if reporter == nil && k.cfg.NewGuard != nil {
-		reporter = k.cfg.NewGuard()
+	if reporter == nil && k.cfg.NewLeaseReporter != nil {
+		reporter = k.cfg.NewLeaseReporter()
 	}
 	if reporter == nil {
-		return k.termConfig.Guard
+		return k.termConfig.ReportLeases
 	}
 	return reporter
 }
@@ -404,7 +404,7 @@ func (k *Locker) endTerm(t *lockTerm) {
 	t.stop()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.spareReporters = append(k.spareReporters, t.cfg.Guard)
+	k.spareReporters = append(k.spareReporters, t.cfg.ReportLeases)
 }
 
 // Close cancels the context of every held lock, waits until all calls of Lock have returned, and then waits for up to a
@@ -481,7 +481,7 @@ func (ll *lockLeases) Err() error {
 	return ll.Context.Err()
 }
 
-// Value lets RightOf find ll in derived contexts.
+// Value lets HeldContext find ll in derived contexts.
 func (ll *lockLeases) Value(key any) any {
 	if key == (fenceKey{}) {
 		return ll

@@ -72,8 +72,8 @@ func (r *lockRig) start(name string, change ...func(*cluster.LockerConfig)) *loc
 	cfg := cluster.LockerConfig{
 		Node: name, Store: p.Client, ReadPosition: p.ReadPosition, Follow: pollRange(r.memory, p.Client), Clock: p.Client.Clock,
 		SleepUntil: p.SleepUntil, Exit: func(error) { p.exited.CompareAndSwap(nil, new(time.Now())) },
-		NewGuard: func() func(cluster.Guarded) {
-			return func(g cluster.Guarded) { p.deadline.Store(int64(g.Deadline)) }
+		NewLeaseReporter: func() func(cluster.LeaseReport) {
+			return func(report cluster.LeaseReport) { p.deadline.Store(int64(report.Deadline)) }
 		},
 	}
 	for _, c := range change {

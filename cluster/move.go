@@ -541,14 +541,14 @@ func (l *Loop) mustLeave(h *hold) bool {
 func (l *Loop) mustStop(h *hold) bool { return l.mustLeave(h) || h.specChanged || h.run.restart }
 
 // judgeMove returns whether h may move now. It asks the run only if the move is optional.
-func (l *Loop) judgeMove(h *hold) stall.Verdict {
+func (l *Loop) judgeMove(h *hold) stall.MoveVerdict {
 	switch {
 	case l.keepsBuffer(h):
 		return stall.Stay
 	case h.run == nil || l.mustStop(h) || h.cannotRunHere():
 		return stall.Move
 	}
-	return h.run.guard.JudgeMove()
+	return h.run.hooks.JudgeMove()
 }
 
 // prepareMove reports whether the run of h may be stopped for its move, which may have been queued before its sink
@@ -556,7 +556,7 @@ func (l *Loop) judgeMove(h *hold) stall.Verdict {
 func (l *Loop) prepareMove(h *hold) bool {
 	verdict := l.judgeMove(h)
 	if verdict == stall.MoveWhenEmpty {
-		h.run.guard.SetStop(stall.Stop{IsOptional: true})
+		h.run.hooks.SetStop(stall.Stop{IsOptional: true})
 	}
 	return verdict != stall.Stay
 }

@@ -16,21 +16,21 @@ import (
 // for such a move last for as long as the node allows.
 type guardedRunner struct {
 	stallingRunner
-	judge           func(asked int) stall.Verdict
+	judge           func(asked int) stall.MoveVerdict
 	flushing, stuck atomic.Int32
 }
 
 func (r *guardedRunner) Run(ctx context.Context, c cluster.Claim) error {
 	var spec struct{ Guarded bool }
-	guard, asked := c.Guard, 0
+	hooks, asked := c.Hooks, 0
 	if json.Unmarshal(c.Spec, &spec) == nil && spec.Guarded {
-		guard.SetJudge(func() stall.Verdict { asked++; return r.judge(asked) })
+		hooks.SetJudge(func() stall.MoveVerdict { asked++; return r.judge(asked) })
 	}
 	err := r.stallingRunner.Run(ctx, c)
 	r.flushing.Add(1)
 	defer r.flushing.Add(-1)
-	for stop := guard.FindStop(); stop.IsOptional && stop.MayFlush() && times.Sleep(c.Held, time.Second/10) == nil; {
-		stop = guard.FindStop()
+	for stop := hooks.FindStop(); stop.IsOptional && stop.MayFlush() && times.Sleep(c.Held, time.Second/10) == nil; {
+		stop = hooks.FindStop()
 	}
 	return err
 }
@@ -56,8 +56,8 @@ func playGuarded(t *testing.T, r *guardedRunner, n int, spec string, scenario fu
 
 const guarded = `{"guarded":true}`
 
-func judgeAlways(v stall.Verdict) *guardedRunner {
-	return &guardedRunner{judge: func(int) stall.Verdict { return v }}
+func judgeAlways(v stall.MoveVerdict) *guardedRunner {
+	return &guardedRunner{judge: func(int) stall.MoveVerdict { return v }}
 }
 
 // countMovesOf waits, and returns the number of hand-offs of the given resources.
@@ -77,7 +77,7 @@ func TestRebalancingPassesOverRunsThatStay(t *testing.T) {
 
 // The runs agree whenever a move is chosen, and refuse when it begins.
 func TestAQueuedMoveAsksAgain(t *testing.T) {
-	r := &guardedRunner{judge: func(asked int) stall.Verdict { return []stall.Verdict{stall.Stay, stall.Move}[asked%2] }}
+	r := &guardedRunner{judge: func(asked int) stall.MoveVerdict { return []stall.MoveVerdict{stall.Stay, stall.Move}[asked%2] }}
 	playGuarded(t, r, 10, guarded, func(m *moveRig, own []cluster.Key) {
 		m.join("d")
 		if n := m.countMovesOf(own, 10*time.Second); n != 0 {
@@ -90,7 +90,7 @@ func TestAQueuedMoveAsksAgain(t *testing.T) {
 func TestBalanceFollowsALongOutage(t *testing.T) {
 	var verdict atomic.Int32
 	verdict.Store(int32(stall.Stay))
-	r := &guardedRunner{judge: func(int) stall.Verdict { return stall.Verdict(verdict.Load()) }}
+	r := &guardedRunner{judge: func(int) stall.MoveVerdict { return stall.MoveVerdict(verdict.Load()) }}
 	playGuarded(t, r, 10, guarded, func(m *moveRig, own []cluster.Key) {
 		m.join("d")
 		during := m.countMovesOf(own, 3*time.Minute)

@@ -435,7 +435,7 @@ func (v *view) updateMembers() {
 		p.zone.load, p.zone.weight = p.zone.load+p.load, p.zone.weight+p.Weight
 	}
 	for _, c := range v.classes {
-		v.findCandidates(c)
+		v.updateCandidates(c)
 	}
 }
 
@@ -468,8 +468,8 @@ func (v *view) allPlanAlike() bool {
 	return true
 }
 
-// findCandidates recomputes c.candidates and c.preferred.
-func (v *view) findCandidates(c *class) {
+// updateCandidates recomputes c.candidates and c.preferred.
+func (v *view) updateCandidates(c *class) {
 	c.candidates, c.preferred = nil, nil
 	most := 0
 	for _, p := range v.members {

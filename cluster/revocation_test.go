@@ -167,7 +167,7 @@ func TestWaitForRevokedRunnersIsReported(t *testing.T) {
 		atNode, err := j.loop.Cluster(s.t.Context())
 		s.require(err == nil, "query j: %v", err)
 		tool := s.memory.Client("tool")
-		snapshot, err := cluster.Look(s.t.Context(), tool, tool.Clock)
+		snapshot, err := cluster.TakeSnapshot(s.t.Context(), tool, tool.Clock)
 		s.require(err == nil, "look: %v", err)
 		for _, info := range []cluster.ClusterInfo{atNode, snapshot.Cluster()} {
 			s.require(len(info.Examples) == 10, "%q reports %d pending resources, want 10", info.Self, len(info.Examples))

@@ -371,7 +371,7 @@ func loseMachines(t *testing.T, seed uint64, times int) {
 func (s *sim) delayExit(cfg *cluster.Config) {
 	cfg.Exit = func(err error) {
 		s.mu.Lock()
-		n := s.pids[cfg.Self.Life.PID]
+		n := s.pids[cfg.Self.Process.PID]
 		s.mu.Unlock()
 		s.note("%s exits: %v", n.process.name, err)
 		time.Sleep(200 * time.Millisecond)

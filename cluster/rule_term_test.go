@@ -129,10 +129,10 @@ func (s *sim) awaitExit(n *simNode, within time.Duration) error {
 }
 
 // startDuplicate starts a second process with the id of a running node, and returns both.
-func (s *sim) startDuplicate(name string, verdict cluster.Verdict) (first, second *simNode) {
+func (s *sim) startDuplicate(name string, liveness cluster.Liveness) (first, second *simNode) {
 	first = s.nodes[name]
 	second = s.start(name, func(cfg *cluster.Config) {
-		cfg.Judge = func(cluster.Life) cluster.Verdict { return verdict }
+		cfg.Judge = func(cluster.ProcessIdentity) cluster.Liveness { return liveness }
 	})
 	s.nodes[name] = first
 	return first, second
@@ -189,7 +189,9 @@ func TestARebootedNodeOutlastsAnOutage(t *testing.T) {
 				s.start("a")
 				s.settle(5 * time.Second)
 				s.crash("a", false)
-				a := s.start("a", func(cfg *cluster.Config) { cfg.Judge = func(cluster.Life) cluster.Verdict { return cluster.Unknown } })
+				a := s.start("a", func(cfg *cluster.Config) {
+					cfg.Judge = func(cluster.ProcessIdentity) cluster.Liveness { return cluster.Unknown }
+				})
 				time.Sleep(2 * time.Second)
 				fault(s)
 				err := s.awaitExit(a, 90*time.Second)

@@ -224,7 +224,7 @@ func runWithSuspend(t *testing.T, outlive bool, stopTakes time.Duration) (exit t
 		var woke time.Time
 		var exited atomic.Int64
 		n := r.start("a", clustertest.Network{}, func(n *rigNode, cfg *cluster.Config) {
-			cfg.OutliveNaps = outlive
+			cfg.SurvivesSuspension = outlive
 			cfg.Runners["x"] = suspendRunner{rigRunner{r, n.name}, stopTakes, claims}
 			cfg.Exit = func(error) { exited.CompareAndSwap(0, int64(time.Since(woke)+1)) }
 		})
@@ -242,8 +242,8 @@ func runWithSuspend(t *testing.T, outlive bool, stopTakes time.Duration) (exit t
 	return exit, runs
 }
 
-// With OutliveNaps a program survives a suspend. Its runners return within the stop budget after it resumes, and its
-// resources restart.
+// With SurvivesSuspension a program survives a suspend. Its runners return within the stop budget after it resumes, and
+// its resources restart.
 func TestProcessSurvivesASuspend(t *testing.T) {
 	if exit, runs := runWithSuspend(t, true, 900*time.Millisecond); exit != 0 || !runs {
 		t.Errorf("exit after %v; the resource is run again: %t", exit, runs)

@@ -17,7 +17,7 @@ import (
 // Runner runs the resources of one kind. A node calls its methods concurrently, for many resources.
 type Runner interface {
 	// Check validates a spec before any run is stopped for it. It is called outside the node's loop. A panic rejects
-	// the spec, and so does a call that takes over five seconds, until it returns. An error for which IsOverlooked is
+	// the spec, and so does a call that takes over five seconds, until it returns. An error for which IsTolerated is
 	// true rejects a newly put spec, but is only a warning for a spec that has already run.
 	Check(spec json.RawMessage) error
 
@@ -60,9 +60,9 @@ type Claim struct {
 	Past *Condition
 	// Report sets the resource's current condition. It may be called at any time from any goroutine and doesn't block.
 	Report func(Condition)
-	// Guard lets the run refuse an optional move, and has the terms of its stop. It is nil in a Claim that no Loop has
+	// Hooks let the run refuse an optional move, and have the terms of its stop. They are nil in a Claim that no Loop has
 	// made, such as that of a sample.
-	Guard *stall.Guard
+	Hooks *stall.Hooks
 }
 
 // Condition is the state of a held resource, as reported by its runner.
@@ -149,7 +149,7 @@ type run struct {
 	startedAt  Instant
 	openAt     atomic.Int64 // Instant at which the run opened (see Opener); 0: not yet
 	condition  atomic.Pointer[Condition]
-	guard      stall.Guard
+	hooks      stall.Hooks
 
 	// Set by the loop.
 	stopCause error   // why the run was cancelled; nil while it should continue
@@ -199,7 +199,7 @@ func (c *heldContext) Value(key any) any {
 // clock, and works through any derived or detached context. It returns nil while the right lasts, and for a context
 // that belongs to no run. A planned stop ends the run's ctx but not the right to finish started work; see Claim.Held.
 func Fence(ctx context.Context) error {
-	if right := RightOf(ctx); right != nil && right.Err() != nil {
+	if right := HeldContext(ctx); right != nil && right.Err() != nil {
 		return context.Cause(right)
 	}
 	return nil
@@ -208,9 +208,9 @@ func Fence(ctx context.Context) error {
 // FenceHeader is the header that carries the epoch as a fencing token, so that a server can reject a stale holder.
 const FenceHeader = "drm-fence"
 
-// RightOf returns Claim.Held of the run that ctx derives from, or nil if there is no such run. The run's own context
-// uses the same clock and lease, so checking one of the two is enough.
-func RightOf(ctx context.Context) context.Context {
+// HeldContext returns Claim.Held of the run that ctx derives from, or nil if there is no such run. The run's own
+// context uses the same clock and lease, so checking one of the two is enough.
+func HeldContext(ctx context.Context) context.Context {
 	right, _ := ctx.Value(fenceKey{}).(context.Context)
 	return right
 }
@@ -220,7 +220,7 @@ func (l *Loop) startRun(h *hold, now Instant) {
 	r := &run{hold: h, spec: h.spec, epoch: h.epoch, term: l.term, lease: h.lease, startedAt: now}
 	held, cancelHeld := context.WithCancelCause(h.lease.ctx)
 	within, cancel := context.WithCancelCause(h.lease.ctx) // a sibling of held, not a child, which would cost 0.3 KB more
-	r.guard.Retried, r.guard.Leaving, h.retried = h.retried, l.term.leaving, false
+	r.hooks.Retried, r.hooks.Leaving, h.retried = h.retried, l.term.leaving, false
 	r.ctx, r.cancel, r.held, r.cancelHeld = heldContext{within, r}, cancel, heldContext{held, r}, cancelHeld
 	r.err = errGoexit // replaced when the runner returns
 	h.run = r
@@ -228,7 +228,7 @@ func (l *Loop) startRun(h *hold, now Instant) {
 	h.lease.runners.Add(1)
 	runner := l.cfg.Runners[h.key.Kind]
 	claim := Claim{
-		Key: h.key, Spec: h.spec, SpecRev: h.specRev, Epoch: h.epoch, Node: l.cfg.Self.ID, Held: &r.held, Guard: &r.guard,
+		Key: h.key, Spec: h.spec, SpecRev: h.specRev, Epoch: h.epoch, Node: l.cfg.Self.ID, Held: &r.held, Hooks: &r.hooks,
 		Change: h.nextRunChange(), LastRun: h.lastRun(now), Past: h.retry.lastCondition, Report: r.reporter(runner),
 	}
 	if h.complete != nil {

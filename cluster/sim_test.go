@@ -206,9 +206,9 @@ type simNode struct {
 	mayExit atomic.Bool // set before a fault that may force the process to exit
 
 	mu          sync.Mutex
-	leaseReport cluster.Guarded // guarded by mu
-	blocked     chan struct{}   // closed when the loop may continue; guarded by mu
-	err         error           // the result of Run; guarded by mu
+	leaseReport cluster.LeaseReport // guarded by mu
+	blocked     chan struct{}       // closed when the loop may continue; guarded by mu
+	err         error               // the result of Run; guarded by mu
 }
 
 // start starts a node's process with its own connection.
@@ -224,15 +224,15 @@ func (s *sim) start(name string, change ...func(*cluster.Config)) *simNode {
 	s.mu.Unlock()
 	n.client = s.memory.Client(n.process.name)
 	cfg := cluster.Config{
-		Self:       cluster.Node{ID: name, Address: name + ":7376", Life: cluster.Life{Machine: name, PID: pid}},
-		Store:      n.client,
-		Clock:      n.client.Clock,
-		SleepUntil: n.client.SleepUntil,
-		Runners:    map[string]cluster.Runner{"x": &slowRunner{n.process, s.checker, s.over, isStrict(pid)}},
-		Abort:      aborted,
-		Judge:      s.checkProcess,
-		Observe:    func(e cluster.Event) { s.observe(n, e) },
-		Guard:      n.reportLeases,
+		Self:         cluster.Node{ID: name, Address: name + ":7376", Process: cluster.ProcessIdentity{Machine: name, PID: pid}},
+		Store:        n.client,
+		Clock:        n.client.Clock,
+		SleepUntil:   n.client.SleepUntil,
+		Runners:      map[string]cluster.Runner{"x": &slowRunner{n.process, s.checker, s.over, isStrict(pid)}},
+		Abort:        aborted,
+		Judge:        s.checkProcess,
+		Observe:      func(e cluster.Event) { s.observe(n, e) },
+		ReportLeases: n.reportLeases,
 		Exit: func(err error) {
 			s.note("%s exits: %v", n.process.name, err)
 			if !n.mayExit.Load() {
@@ -283,10 +283,10 @@ func (s *sim) observe(n *simNode, e cluster.Event) {
 	}
 }
 
-func (n *simNode) reportLeases(g cluster.Guarded) {
+func (n *simNode) reportLeases(report cluster.LeaseReport) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.leaseReport = g
+	n.leaseReport = report
 }
 
 // block makes the node's loop hang at its next event, until unblock is called.
@@ -308,12 +308,12 @@ func (n *simNode) unblock() {
 }
 
 // checkProcess is the nodes' Config.Judge. It sometimes returns Unknown.
-func (s *sim) checkProcess(l cluster.Life) cluster.Verdict {
+func (s *sim) checkProcess(id cluster.ProcessIdentity) cluster.Liveness {
 	s.mu.Lock()
-	other := s.pids[l.PID]
+	other := s.pids[id.PID]
 	s.mu.Unlock()
 	switch {
-	case l.PID%3 == 0:
+	case id.PID%3 == 0:
 		return cluster.Unknown
 	case s.checker.isDead(other.process):
 		return cluster.Dead
@@ -332,18 +332,18 @@ func (s *sim) crash(name string, supervised bool) {
 		return
 	}
 	n.mu.Lock()
-	g := n.leaseReport
+	report := n.leaseReport
 	n.mu.Unlock()
 	s.group.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 		defer cancel()
-		if err := cluster.EndTerm(ctx, s.memory.Client("supervisor of "+n.process.name), g, "it crashed", 0); err != nil {
+		if err := cluster.EndTerm(ctx, s.memory.Client("supervisor of "+n.process.name), report, "it crashed", 0); err != nil {
 			s.note("the supervisor of %s: %v", n.process.name, err)
 			return
 		}
 		for _, r := range s.memory.List("") {
-			if g.Term != 0 && r.Lease.Term() == g.Term && !s.isOver(n.name, g.Term) && !s.hasSuccessor(n) { // it may have had no term yet
-				s.t.Errorf("%s crashed, and its supervisor, which knew of the leases %v, left %s on %v", n.process.name, g.Live, r.Path, r.Lease)
+			if report.Term != 0 && r.Lease.Term() == report.Term && !s.isOver(n.name, report.Term) && !s.hasSuccessor(n) { // it may have had no term yet
+				s.t.Errorf("%s crashed, and its supervisor, which knew of the leases %v, left %s on %v", n.process.name, report.Live, r.Path, r.Lease)
 			}
 		}
 	})

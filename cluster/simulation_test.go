@@ -276,10 +276,12 @@ type lockHolder struct {
 // contend makes a process take locks repeatedly until it exits. Half of the processes have a supervisor, which then
 // revokes the leases that it knows of.
 func (s *simLocks) contend(n *simNode) {
-	var leaseReports sync.Map // *cluster.Guarded, by term
+	var leaseReports sync.Map // *cluster.LeaseReport, by term
 	locker := cluster.NewLocker(cluster.LockerConfig{
 		Node: n.name, Store: n.client, ReadPosition: n.client.ReadPosition, Follow: pollRange(s.memory, n.client), Clock: n.client.Clock,
-		NewGuard: func() func(cluster.Guarded) { return func(g cluster.Guarded) { leaseReports.Store(g.Term, g) } },
+		NewLeaseReporter: func() func(cluster.LeaseReport) {
+			return func(report cluster.LeaseReport) { leaseReports.Store(report.Term, report) }
+		},
 		Exit: func(err error) {
 			if !n.mayExit.Load() {
 				s.checker.report("%s had to exit though its lock's function stops in time: %v", n.process.name, err)
@@ -306,7 +308,7 @@ func (s *simLocks) contend(n *simNode) {
 			ctx, cancel := context.WithTimeout(alive, 3*time.Second)
 			defer cancel()
 			for _, g := range leaseReports.Range {
-				_ = cluster.EndTerm(ctx, s.memory.Client("lock supervisor of "+n.process.name), g.(cluster.Guarded), "it crashed", 0)
+				_ = cluster.EndTerm(ctx, s.memory.Client("lock supervisor of "+n.process.name), g.(cluster.LeaseReport), "it crashed", 0)
 			}
 		}
 		die()

@@ -21,9 +21,9 @@ type Snapshot struct {
 	wall time.Time
 }
 
-// Look lists the store and returns a Snapshot of it. It blocks until the listing is complete, ctx ends or the store
-// fails. It writes nothing.
-func Look(ctx context.Context, store Store, clock func() Instant) (*Snapshot, error) {
+// TakeSnapshot lists the store and returns a Snapshot of it. It blocks until the listing is complete, ctx ends or the
+// store fails. It writes nothing.
+func TakeSnapshot(ctx context.Context, store Store, clock func() Instant) (*Snapshot, error) {
 	var seen *Snapshot
 	err := Watch(ctx, store, clock, func(s *Snapshot) bool {
 		seen = s

@@ -128,7 +128,7 @@ func (h *hold) condition() Condition {
 		return Condition{State: stateStopping, Err: h.run.stuck}
 	case h.run != nil && h.run.condition.Load() != nil:
 		c = *h.run.condition.Load()
-		if a, _ := h.run.guard.AssessHealth(); c.Err == nil && a.IsOpening {
+		if a, _ := h.run.hooks.AssessHealth(); c.Err == nil && a.IsOpening {
 			if c.Err = a.Err; c.Err == nil && t.lastCondition != nil {
 				c.Err = t.lastCondition.Err
 			}
@@ -166,7 +166,7 @@ func (h *hold) failedAttempts() (attempts int, failing bool) {
 		return 1, true
 	}
 	if h.run != nil && c.Err != nil {
-		if a, _ := h.run.guard.AssessHealth(); a.Err != nil {
+		if a, _ := h.run.hooks.AssessHealth(); a.Err != nil {
 			return h.countReportedFailures(a), true
 		}
 	}
@@ -189,7 +189,7 @@ func (h *hold) countReportedFailures(a stall.Assessment) int {
 
 // hasWorked reports whether r was healthy for long enough that the failures of earlier runs no longer count.
 func (r *run) hasWorked(now Instant) bool {
-	if a, isTracked := r.guard.AssessHealth(); isTracked {
+	if a, isTracked := r.hooks.AssessHealth(); isTracked {
 		return a.HasWorked
 	}
 	return now.Sub(r.startedAt) >= failureResetAfter

@@ -18,7 +18,7 @@ func (l *Loop) detectStuckRunner(h *hold, now Instant) {
 		return
 	}
 	timeout := 5*l.term.timing.stop + l.cfg.StopGrace
-	if h.run.guard.HasJudge() {
+	if h.run.hooks.HasJudge() {
 		timeout += max(l.cfg.DrainTimeout, DefaultDrainTimeout)
 	}
 	if now.Sub(h.run.stopAt) >= timeout {

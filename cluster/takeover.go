@@ -106,13 +106,13 @@ func (v *view) findStaleLeases(node string) []LeaseID {
 // EndTerm lets other nodes take over the resources of a term whose process, with everything that it started, exited the
 // given time ago. It sets Over in the node's key in one write; how describes the exit. If that is not possible, it
 // revokes the leases as RevokeTerm does.
-func EndTerm(ctx context.Context, store Store, g Guarded, how string, ago time.Duration) error {
-	if g.Node == "" {
-		return RevokeTerm(ctx, store, g.Leases())
+func EndTerm(ctx context.Context, store Store, report LeaseReport, how string, ago time.Duration) error {
+	if report.Node == "" {
+		return RevokeTerm(ctx, store, report.Leases())
 	}
-	marked, err := markTermOver(ctx, store, g.Node, g.Term, Over{Leases: []Span{{0, maxLeases}}, Ended: how, Silent: Duration(ago)})
+	marked, err := markTermOver(ctx, store, report.Node, report.Term, Over{Leases: []Span{{0, maxLeases}}, Ended: how, Silent: Duration(ago)})
 	if err != nil || !marked {
-		return errors.Join(RevokeTerm(ctx, store, g.Leases()), err)
+		return errors.Join(RevokeTerm(ctx, store, report.Leases()), err)
 	}
 	return nil
 }

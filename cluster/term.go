@@ -48,7 +48,7 @@ type term struct {
 
 	brake      limit.Brake    // set by the watchdog; runners find it in values
 	conditions conditionCache // shared by the term's runs
-	reportMu   sync.Mutex     // orders the calls of Config.Guard, so that an old deadline never replaces a newer one
+	reportMu   sync.Mutex     // orders the calls of Config.ReportLeases, so that an old deadline never replaces a newer one
 
 	wake         chan struct{}                      // wakes the loop; capacity 1
 	stopRenewing chan struct{}                      // closed to stop renewing
@@ -525,17 +525,17 @@ func (l *Loop) createKey(intake *lease, err error) {
 // process's own, or its process is proven dead, its leases are revoked immediately. Otherwise this node waits for the
 // lease to expire. If the lease keeps being renewed, the other process is alive, and the term ends with ErrDuplicate.
 func (l *Loop) checkDuplicateID(p *peer, now Instant) {
-	verdict := l.cfg.Judge(p.Life)
+	liveness := l.cfg.Judge(p.Process)
 	if _, own := l.pastTerms[p.Term]; own {
-		verdict = Dead
+		liveness = Dead
 	}
 	switch {
-	case verdict == Dead && now < l.nextRevokeAt:
-	case verdict == Dead:
+	case liveness == Dead && now < l.nextRevokeAt:
+	case liveness == Dead:
 		l.nextRevokeAt = now.Add(time.Second) // by then the watch has delivered the deletion
 		l.revokeDeadTerm(p)
-	case verdict == Alive && !p.Leaving:
-		l.endTerm(endDuplicate, fmt.Errorf("%w: node %s is alive%s (pid %d)", ErrDuplicate, p.id, p.addressSuffix(), p.Life.PID))
+	case liveness == Alive && !p.Leaving:
+		l.endTerm(endDuplicate, fmt.Errorf("%w: node %s is alive%s (pid %d)", ErrDuplicate, p.id, p.addressSuffix(), p.Process.PID))
 	case l.duplicateSince == 0 || l.duplicateTerm != p.Term:
 		l.duplicateSince, l.duplicateTerm = now, p.Term
 		l.emit(Event{Type: TermWaiting, Node: p.id, Err: fmt.Errorf(

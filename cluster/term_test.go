@@ -201,8 +201,8 @@ func TestLeaseGrantedTooLateIsDiscarded(t *testing.T) {
 		store.late.Store(true)
 		n := r.start("a", clustertest.Network{}, func(n *rigNode, cfg *cluster.Config) {
 			store.Store, cfg.Store = n, store
-			cfg.Guard = func(g cluster.Guarded) {
-				if late := n.Clock().Sub(g.Deadline); g.Deadline != 0 && late > 0 {
+			cfg.ReportLeases = func(report cluster.LeaseReport) {
+				if late := n.Clock().Sub(report.Deadline); report.Deadline != 0 && late > 0 {
 					t.Errorf("the supervisor hears of a deadline that passed %v ago", late)
 				}
 			}
@@ -233,7 +233,7 @@ func TestAFencedNodeIsNotKilled(t *testing.T) {
 				r := newRig(t, 2)
 				var deadline atomic.Int64
 				n := r.start("a", clustertest.Network{}, func(_ *rigNode, cfg *cluster.Config) {
-					cfg.Guard = func(g cluster.Guarded) { deadline.Store(int64(g.Deadline)) }
+					cfg.ReportLeases = func(report cluster.LeaseReport) { deadline.Store(int64(report.Deadline)) }
 				})
 				time.Sleep(10 * time.Second)
 				fault(n)

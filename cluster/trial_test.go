@@ -32,7 +32,7 @@ func (r *stallingRunner) Run(ctx context.Context, c cluster.Claim) error {
 	if spec.Unbuffered {
 		e.Retry = nil
 	}
-	if c.Guard.IsRetry() {
+	if c.Hooks.IsRetry() {
 		r.marked.Add(1)
 	}
 	for strings.Contains(spec.On, c.Node) && times.Sleep(ctx, time.Second) == nil {

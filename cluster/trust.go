@@ -349,10 +349,10 @@ func (t *term) alertWatchdog() {
 }
 
 // exitDeadline returns when a runner that is still active on l terminates the process: normally the trust deadline. A
-// process that resumes from a suspend is already past it. With OutliveNaps, its runners get the stop budget from when
-// the watchdog saw the loss.
+// process that resumes from a suspend is already past it. With SurvivesSuspension, its runners get the stop budget from
+// when the watchdog saw the loss.
 func (t *term) exitDeadline(l *lease) Instant {
-	if t.cfg.OutliveNaps && l.lossSeenAt != 0 {
+	if t.cfg.SurvivesSuspension && l.lossSeenAt != 0 {
 		return max(l.deadline(), l.lossSeenAt.Add(t.timing.stop))
 	}
 	return l.deadline()
@@ -365,8 +365,8 @@ func (t *term) wakeLoop() {
 	}
 }
 
-// Guarded is the state that a supervisor needs to end a node's term on its behalf.
-type Guarded struct {
+// LeaseReport is the state that a supervisor needs to end a node's term on its behalf.
+type LeaseReport struct {
 	Term     TermID
 	Named    int     // only the lease ids Term.Lease(0) … Term.Lease(Named-1) have been requested
 	Live     []Span  // the lease numbers that may have keys, node lease first; may include a few that have none
@@ -385,41 +385,41 @@ type Span struct {
 const maxSpans = 64
 
 // Leases returns the ids of the leases that may have keys, node lease first.
-func (g *Guarded) Leases() []LeaseID {
+func (r *LeaseReport) Leases() []LeaseID {
 	var ids []LeaseID
-	for _, s := range g.Live {
+	for _, s := range r.Live {
 		for n := s.First; n <= s.Last; n++ {
-			ids = append(ids, g.Term.Lease(n))
+			ids = append(ids, r.Term.Lease(n))
 		}
 	}
 	return ids
 }
 
-// notifySupervisor calls Config.Guard with the term's leases and the earliest trust deadline. A lost lease without
-// runners has no deadline, because nothing can overrun there. A lease that is granted but not yet added to the term
-// carries no keys.
+// notifySupervisor calls Config.ReportLeases with the term's leases and the earliest trust deadline. A lost lease
+// without runners has no deadline, because nothing can overrun there. A lease that is granted but not yet added to the
+// term carries no keys.
 func (t *term) notifySupervisor() {
 	t.reportMu.Lock()
 	defer t.reportMu.Unlock()
-	g := Guarded{Term: t.id, Named: int(t.reserved.Load())}
+	report := LeaseReport{Term: t.id, Named: int(t.reserved.Load())}
 	if t.lockPath == nil {
-		g.Node = t.cfg.Self.ID
+		report.Node = t.cfg.Self.ID
 	}
 	numbers := make([]int, 0, len(t.all()))
 	for _, l := range t.all() {
 		numbers = append(numbers, l.id.number())
-		if (l.runners.Load() > 0 || !l.lost.Load() && t.lockPath == nil) && (g.Deadline == 0 || l.deadline() < g.Deadline) {
-			g.Deadline = l.deadline()
+		if (l.runners.Load() > 0 || !l.lost.Load() && t.lockPath == nil) && (report.Deadline == 0 || l.deadline() < report.Deadline) {
+			report.Deadline = l.deadline()
 		}
 	}
-	g.Renewed = t.renewedAt()
+	report.Renewed = t.renewedAt()
 	if !t.revoked {
 		if len(numbers) > 0 && numbers[0] != slices.Min(numbers) { // the node lease was replaced
-			g.Live, numbers = []Span{{numbers[0], numbers[0]}}, numbers[1:]
+			report.Live, numbers = []Span{{numbers[0], numbers[0]}}, numbers[1:]
 		}
-		g.Live = append(g.Live, toSpans(numbers, maxSpans-len(g.Live))...)
+		report.Live = append(report.Live, toSpans(numbers, maxSpans-len(report.Live))...)
 	}
-	t.cfg.Guard(g)
+	t.cfg.ReportLeases(report)
 }
 
 // renewedAt returns when the last acknowledged renewal of the node lease was sent, or 0 if there is no such lease.

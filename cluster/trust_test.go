@@ -172,14 +172,14 @@ func TestSpansCoverAll(t *testing.T) {
 		}
 		numbers = append(numbers, 60_000) // far from the others
 		most := 2 + rng.IntN(60)
-		g := Guarded{Term: 7, Live: toSpans(slices.Clone(numbers), most)}
-		ids := g.Leases()
-		if len(g.Live) > most || ids[0] != g.Term.Lease(0) || !slices.IsSorted(ids) || len(ids) > 1001 {
-			t.Fatalf("%d spans of %d for %d numbers, %d leases", len(g.Live), most, len(numbers), len(ids))
+		report := LeaseReport{Term: 7, Live: toSpans(slices.Clone(numbers), most)}
+		ids := report.Leases()
+		if len(report.Live) > most || ids[0] != report.Term.Lease(0) || !slices.IsSorted(ids) || len(ids) > 1001 {
+			t.Fatalf("%d spans of %d for %d numbers, %d leases", len(report.Live), most, len(numbers), len(ids))
 		}
 		for _, n := range numbers {
-			if !slices.Contains(ids, g.Term.Lease(n)) {
-				t.Fatalf("lease %d is not in %v", n, g.Live)
+			if !slices.Contains(ids, report.Term.Lease(n)) {
+				t.Fatalf("lease %d is not in %v", n, report.Live)
 			}
 		}
 	}

@@ -237,7 +237,7 @@ func (v *view) class(kind string, requires, prefers map[string]string) *class {
 	c := v.classes[name]
 	if c == nil {
 		c = &class{name: name, kind: kind, requires: requires, prefers: prefers}
-		v.findCandidates(c)
+		v.updateCandidates(c)
 		v.classes[name] = c
 	}
 	return c

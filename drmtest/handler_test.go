@@ -220,7 +220,7 @@ func (leavingRunner) Check(json.RawMessage) error { return nil }
 
 func (r leavingRunner) Run(ctx context.Context, c cluster.Claim) error {
 	<-ctx.Done()
-	r <- c.Guard.IsLeaving()
+	r <- c.Hooks.IsLeaving()
 	return nil
 }
 

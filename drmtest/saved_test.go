@@ -97,14 +97,14 @@ func takeStep(t *testing.T, n *drmtest.Node, step string) {
 
 func commitOp(t *testing.T, n *drmtest.Node, op cluster.Op) {
 	t.Helper()
-	_, err := (*node.Node)(n.Node).Book().Store().Commit(t.Context(), []cluster.Op{op})
+	_, err := (*node.Node)(n.Node).Batcher().Store().Commit(t.Context(), []cluster.Op{op})
 	mustSucceed(t, err)
 }
 
 // listTenantKeys returns the paths of all keys of the kind tenant.
 func listTenantKeys(t *testing.T, n *drmtest.Node) (paths []string) {
 	t.Helper()
-	mustSucceed(t, (*node.Node)(n.Node).Book().Store().List(t.Context(), lease.Range{}, func(b cluster.Batch) error {
+	mustSucceed(t, (*node.Node)(n.Node).Batcher().Store().List(t.Context(), lease.Range{}, func(b cluster.Batch) error {
 		for _, r := range b.Records {
 			if strings.Contains(r.Path, "/tenant/") {
 				paths = append(paths, r.Path)

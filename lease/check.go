@@ -195,7 +195,7 @@ func (s *Store) checkAccess(ctx context.Context) error {
 		err = s.probeWrite(ctx)
 	}
 	if errors.Is(err, rpctypes.ErrPermissionDenied) {
-		return s.findMissingPermissions(ctx, map[string]keyAccess{"": {all, all}}, 0)
+		return s.probePermissions(ctx, map[string]keyAccess{"": {all, all}}, 0)
 	}
 	return err
 }

@@ -206,7 +206,7 @@ func (s *Store) diagnoseOps(ctx context.Context, err error, ops ...cluster.Op) e
 		}
 		lease = max(lease, op.Lease)
 	}
-	return s.findMissingPermissions(ctx, needs, lease)
+	return s.probePermissions(ctx, needs, lease)
 }
 
 // diagnoseRange is diagnoseOps for a request that reads a range.
@@ -214,7 +214,7 @@ func (s *Store) diagnoseRange(ctx context.Context, err error, k keyRange) error 
 	if !errors.Is(err, rpctypes.ErrPermissionDenied) {
 		return err
 	}
-	return s.findMissingPermissions(ctx, map[string]keyAccess{grantPrefix(k.below): {reads: []keyRange{k}}}, 0)
+	return s.probePermissions(ctx, map[string]keyAccess{grantPrefix(k.below): {reads: []keyRange{k}}}, 0)
 }
 
 // grantPrefix returns the directory of path, down to its kind or topic.
@@ -223,9 +223,9 @@ func grantPrefix(path string) string {
 	return strings.Join(parts[:max(1, len(parts)-1)], "")
 }
 
-// findMissingPermissions probes each prefix in needs, and returns a deniedError with the permissions that etcd denies.
+// probePermissions probes each prefix in needs, and returns a deniedError with the permissions that etcd denies.
 // Reading the user's roles instead would need the user's name, which etcd may take from a certificate.
-func (s *Store) findMissingPermissions(ctx context.Context, needs map[string]keyAccess, lease cluster.LeaseID) error {
+func (s *Store) probePermissions(ctx context.Context, needs map[string]keyAccess, lease cluster.LeaseID) error {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
 	var failed error

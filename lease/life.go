@@ -20,7 +20,7 @@ type process struct {
 
 // checkLiveness determines whether the process other is alive, as seen from the process self. inspect looks up a PID in
 // self's PID namespace.
-func checkLiveness(self, other cluster.Life, inspect func(pid int) process) cluster.Verdict {
+func checkLiveness(self, other cluster.ProcessIdentity, inspect func(pid int) process) cluster.Liveness {
 	switch {
 	case other.Boot == "" || self.Boot == "":
 		return cluster.Unknown

@@ -28,38 +28,38 @@ const initialPIDNS = "4026531836"
 
 // Self returns the identity of this process, with which Judge can later prove that it has exited. Machine is empty in a
 // container, where the machine ID comes from the image and is the same on every host.
-func Self() (cluster.Life, error) {
-	l := cluster.Life{PID: os.Getpid()}
+func Self() (cluster.ProcessIdentity, error) {
+	id := cluster.ProcessIdentity{PID: os.Getpid()}
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
-		return cluster.Life{}, fmt.Errorf("read boot id: %w", err)
+		return cluster.ProcessIdentity{}, fmt.Errorf("read boot id: %w", err)
 	}
-	l.Boot = strings.TrimSpace(string(boot))
+	id.Boot = strings.TrimSpace(string(boot))
 	var ns unix.Stat_t
 	if err := unix.Stat("/proc/self/ns/pid", &ns); err != nil {
-		return cluster.Life{}, fmt.Errorf("read pid namespace: %w", err)
+		return cluster.ProcessIdentity{}, fmt.Errorf("read pid namespace: %w", err)
 	}
-	l.PIDNS = strconv.FormatUint(ns.Ino, 10)
-	if machine, err := os.ReadFile("/etc/machine-id"); err == nil && l.PIDNS == initialPIDNS {
-		l.Machine = strings.TrimSpace(string(machine))
+	id.PIDNS = strconv.FormatUint(ns.Ino, 10)
+	if machine, err := os.ReadFile("/etc/machine-id"); err == nil && id.PIDNS == initialPIDNS {
+		id.Machine = strings.TrimSpace(string(machine))
 	}
 	stat, err := os.ReadFile("/proc/self/stat")
 	if err != nil {
-		return cluster.Life{}, fmt.Errorf("read process: %w", err)
+		return cluster.ProcessIdentity{}, fmt.Errorf("read process: %w", err)
 	}
 	p, err := parseStat(string(stat))
-	l.Started = p.startTime
-	return l, err
+	id.Started = p.startTime
+	return id, err
 }
 
-// Judge reports whether the process identified by l is alive or dead. It returns cluster.Unknown if that can't be
+// Judge reports whether the process identified by id is alive or dead. It returns cluster.Unknown if that can't be
 // proven from this process.
-func Judge(l cluster.Life) cluster.Verdict {
+func Judge(id cluster.ProcessIdentity) cluster.Liveness {
 	self, err := Self()
 	if err != nil {
 		return cluster.Unknown
 	}
-	return checkLiveness(self, l, inspectProcess)
+	return checkLiveness(self, id, inspectProcess)
 }
 
 // inspectProcess reads /proc/PID/stat. If that fails, it tests for the process with signal 0, because /proc may hide

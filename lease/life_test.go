@@ -7,25 +7,25 @@ import (
 )
 
 func TestJudge(t *testing.T) {
-	self := cluster.Life{Machine: "m", Boot: "b", PIDNS: "1", PID: 10, Started: 100}
+	self := cluster.ProcessIdentity{Machine: "m", Boot: "b", PIDNS: "1", PID: 10, Started: 100}
 	running := process{exists: true, known: true, startTime: 100}
 	for name, c := range map[string]struct {
-		change func(*cluster.Life)
+		change func(*cluster.ProcessIdentity)
 		found  process
-		want   cluster.Verdict
+		want   cluster.Liveness
 	}{
-		"that very process":            {func(*cluster.Life) {}, running, cluster.Alive},
-		"pid absent":                   {func(*cluster.Life) {}, process{}, cluster.Dead},
-		"pid used again":               {func(*cluster.Life) {}, process{exists: true, known: true, startTime: 200}, cluster.Dead},
-		"pid hidden":                   {func(*cluster.Life) {}, process{exists: true}, cluster.Unknown},
-		"zombie without threads":       {func(*cluster.Life) {}, process{exists: true, known: true, zombie: true, exited: true, startTime: 100}, cluster.Dead},
-		"zombie with threads":          {func(*cluster.Life) {}, process{exists: true, known: true, zombie: true, startTime: 100}, cluster.Unknown},
-		"other boot, perhaps a clone":  {func(l *cluster.Life) { l.Boot = "c" }, running, cluster.Unknown},
-		"other boot, other machine":    {func(l *cluster.Life) { l.Boot, l.Machine = "c", "n" }, process{}, cluster.Unknown},
-		"other boot, unknown machine":  {func(l *cluster.Life) { l.Boot, l.Machine = "c", "" }, process{}, cluster.Unknown},
-		"other pid namespace":          {func(l *cluster.Life) { l.PIDNS = "2" }, process{}, cluster.Unknown},
-		"nothing published":            {func(l *cluster.Life) { *l = cluster.Life{} }, process{}, cluster.Unknown},
-		"no pid, though the same boot": {func(l *cluster.Life) { l.PID = 0 }, process{}, cluster.Unknown},
+		"that very process":            {func(*cluster.ProcessIdentity) {}, running, cluster.Alive},
+		"pid absent":                   {func(*cluster.ProcessIdentity) {}, process{}, cluster.Dead},
+		"pid used again":               {func(*cluster.ProcessIdentity) {}, process{exists: true, known: true, startTime: 200}, cluster.Dead},
+		"pid hidden":                   {func(*cluster.ProcessIdentity) {}, process{exists: true}, cluster.Unknown},
+		"zombie without threads":       {func(*cluster.ProcessIdentity) {}, process{exists: true, known: true, zombie: true, exited: true, startTime: 100}, cluster.Dead},
+		"zombie with threads":          {func(*cluster.ProcessIdentity) {}, process{exists: true, known: true, zombie: true, startTime: 100}, cluster.Unknown},
+		"other boot, perhaps a clone":  {func(id *cluster.ProcessIdentity) { id.Boot = "c" }, running, cluster.Unknown},
+		"other boot, other machine":    {func(id *cluster.ProcessIdentity) { id.Boot, id.Machine = "c", "n" }, process{}, cluster.Unknown},
+		"other boot, unknown machine":  {func(id *cluster.ProcessIdentity) { id.Boot, id.Machine = "c", "" }, process{}, cluster.Unknown},
+		"other pid namespace":          {func(id *cluster.ProcessIdentity) { id.PIDNS = "2" }, process{}, cluster.Unknown},
+		"nothing published":            {func(id *cluster.ProcessIdentity) { *id = cluster.ProcessIdentity{} }, process{}, cluster.Unknown},
+		"no pid, though the same boot": {func(id *cluster.ProcessIdentity) { id.PID = 0 }, process{}, cluster.Unknown},
 	} {
 		other := self
 		c.change(&other)

@@ -147,7 +147,7 @@ func (c *channel) repairConnection(conn *connection) {
 		return
 	}
 	c.failing.Store(true)
-	working := c.findWorking(conn)
+	working := c.raceConnections(conn)
 	if working == nil {
 		return
 	}
@@ -159,9 +159,9 @@ func (c *channel) repairConnection(conn *connection) {
 	c.member.store.reconnects.notify()
 }
 
-// findWorking races the old connection against a series of candidates, and returns the first that responds to a ping.
-// It returns nil if the channel is closed first.
-func (c *channel) findWorking(old *connection) *connection {
+// raceConnections races the old connection against a series of candidates, and returns the first that responds to a
+// ping. It returns nil if the channel is closed first.
+func (c *channel) raceConnections(old *connection) *connection {
 	race, end := context.WithCancel(c.ctx)
 	defer end()
 	working := make(chan *connection)

@@ -151,7 +151,7 @@ func (h *handlers) listDeliveries(r *http.Request, id string) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	d, err := h.webhooks.Look(r.Context(), id)
+	d, err := h.webhooks.ReadDeliveries(r.Context(), id)
 	if err != nil {
 		return nil, err
 	}
@@ -223,7 +223,7 @@ func (h *handlers) actionHandler(do webhook.Action) func(*http.Request, string) 
 		if err := h.checkRunning(ctx, id); err != nil {
 			return nil, err
 		}
-		done, err := h.webhooks.Carry(r.Context(), plan)
+		done, err := h.webhooks.Execute(r.Context(), plan)
 		return actionResponse{plan, done}, err
 	}
 }

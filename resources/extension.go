@@ -62,7 +62,7 @@ func Add(n *node.Node, o Options) {
 
 // newExtension creates the runner of each kind, with the routes, metrics, services and clean-up that the runners need.
 func (o Options) newExtension(env node.Env) node.Extension {
-	specs.KeepFiles(env.OwnFiles...)
+	specs.ProtectFiles(env.OwnFiles...)
 	if len(o.SecretDirs) > 0 {
 		specs.AllowFiles(o.SecretDirs...)
 	}
@@ -81,17 +81,17 @@ func (o Options) newExtension(env node.Env) node.Extension {
 	}
 	shared := kindenv.New(kindenv.Config{
 		Node: env.Node, Agent: "drm/" + env.Version, Origin: webhookOrigin(env.Etcd),
-		Etcd: env.Etcd, Topics: env.Topics, Book: env.Book, Publish: env.Publish,
+		Etcd: env.Etcd, Topics: env.Topics, Batcher: env.Batcher, Publish: env.Publish,
 		TopicFull: ext.TopicFull, WorkingNodes: func() int { return env.Stats().Working }, Runners: env.Runners, Guard: guard,
 		Stdout: o.Stdout, Receive: o.Receive, ReceiveBatch: o.ReceiveBatch, Dir: o.SinkDir,
 		Meter: meter, Log: slog.New(logs.Limit(env.Log.Handler())),
 	})
-	guard.FreeDescriptors = shared.Clients.CloseKept
+	guard.FreeDescriptors = shared.HTTP.CloseKept
 	all := newRunners(shared)
 	if env.Etcd == nil {
 		all[webhook.Kind], all[trim.Kind] = etcdOnlyRunner{all[webhook.Kind]}, etcdOnlyRunner{all[trim.Kind]}
 	}
-	ext.Runners, ext.Send, ext.Token = all, all[websocket.Kind].(*websocket.Runner).Send, shared.Clients.Tokens.Token
+	ext.Runners, ext.Send, ext.Token = all, all[websocket.Kind].(*websocket.Runner).Send, shared.HTTP.Tokens.Token
 	ext.Services = append(ext.Services, func(context.Context) error { etcd.startRefresh(); return nil })
 	if o.Receive != nil || o.ReceiveBatch != nil {
 		check := newReceiveCheck(env)
@@ -108,7 +108,7 @@ func (o Options) newExtension(env node.Env) node.Extension {
 	ext.Close = func() {
 		defer etcd.close()
 		defer nodes.close()
-		shared.Clients.Close()
+		shared.HTTP.Close()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		if err := shared.Sinks.Close(ctx); err != nil {
@@ -245,7 +245,7 @@ func (t *trimCreator) run(ctx context.Context) {
 	retry := time.NewTicker(trimRetryInterval)
 	defer retry.Stop()
 	for {
-		err := trim.Provide(ctx, t.store)
+		err := trim.CreateIfMissing(ctx, t.store)
 		if err == nil || ctx.Err() != nil {
 			return
 		}

@@ -45,10 +45,10 @@ func TrySample(ctx context.Context, in SampleInput) ([]*SampleStep, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	config := kindenv.Offline()
 	config.Sample = sample.New(ctx, in)
-	var book sync.WaitGroup
-	book.Go(func() { _ = config.Book.Run(ctx) }) // it always returns nil
+	var running sync.WaitGroup
+	running.Go(func() { _ = config.Batcher.Run(ctx) }) // it always returns nil
 	config.Sample.Fail(drive(ctx, kindenv.New(config)))
 	cancel()
-	book.Wait()
+	running.Wait()
 	return config.Sample.Report(), nil
 }

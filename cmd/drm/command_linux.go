@@ -85,7 +85,7 @@ func runExecWorker(p process, s *execSettings, reportPipe *supervise.Pipe, gone 
 	n, err := node.Open(context.Background(), node.Config{
 		Self: cluster.Node{ID: s.node}, Etcd: cfg, TTL: s.ttl, Log: log,
 		WaitForEtcd: newWaitPolicy(cfg, s.etcdWait), SkipCheck: true, WarnOfServer: p.printLine,
-		NewLeaseReporter: func(log *slog.Logger) func(cluster.Guarded) {
+		NewLeaseReporter: func(log *slog.Logger) func(cluster.LeaseReport) {
 			return commands.WrapLeaseReporter(reportPipe.NewLeaseReporter(cfg, nil, log))
 		},
 	})
@@ -154,7 +154,7 @@ func (w *worker) openForCommands() error {
 	if err != nil {
 		return err
 	}
-	newLeaseReporter := func(*slog.Logger) func(cluster.Guarded) {
+	newLeaseReporter := func(*slog.Logger) func(cluster.LeaseReport) {
 		return commands.WrapLeaseReporter(w.reportPipe.NewChannel().Report)
 	}
 	if err := w.openNode(newLeaseReporter, w.command.grace+killAndSaveTimeout); err != nil {

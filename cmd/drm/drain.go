@@ -212,7 +212,7 @@ func summarizeByReason(bound []cluster.PendingInfo) string {
 func (d *drainCommand) printResult(p *control.DrainProgress) error {
 	msg := d.node + " is drained: it held no resource"
 	if p.Total() > 0 {
-		msg = fmt.Sprintf("%s is drained of %s: %s", d.node, terminal.Count(p.Total(), "resource"), p.Elsewhere())
+		msg = fmt.Sprintf("%s is drained of %s: %s", d.node, terminal.Count(p.Total(), "resource"), p.DescribeDestinations())
 	}
 	if p.StillFailing > 0 {
 		msg += fmt.Sprintf("; already failing before the drain: %d", p.StillFailing)

@@ -104,7 +104,7 @@ func runFakeWorker() {
 		fmt.Println(scanner.Text())
 	}
 	fmt.Printf("%d\n%d\n", shell.Process.Pid, os.Getpid())
-	reportPipe.Report(cluster.Guarded{Term: cluster.TermID(term), Named: leases, Live: []cluster.Span{{Last: leases - 1}}, Deadline: lease.Boottime().Add(trust)})
+	reportPipe.Report(cluster.LeaseReport{Term: cluster.TermID(term), Named: leases, Live: []cluster.Span{{Last: leases - 1}}, Deadline: lease.Boottime().Add(trust)})
 	fmt.Println("ready")
 	for s := range signals {
 		fmt.Println("got", s)

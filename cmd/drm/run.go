@@ -125,7 +125,7 @@ func (n *nodeProcess) reload(store *lease.Store) {
 		cfg, err = n.etcdConfig(n.log)
 	}
 	if err == nil {
-		specs.KeepFiles(cfg.Cert, cfg.Key) // the paths may have changed
+		specs.ProtectFiles(cfg.Cert, cfg.Key) // the paths may have changed
 		err = store.Reload(cfg)
 	}
 	if err != nil {

@@ -222,7 +222,7 @@ func TestValidationNeverPanics(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var all *specs.Mistakes
+			var all *specs.Errors
 			if err := kinds.Check(kind, text); err != nil && (!errors.As(err, &all) || all.All[0].Line != 1) {
 				t.Errorf("%s %s: %v", kind, text, err)
 			}

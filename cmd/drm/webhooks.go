@@ -91,7 +91,7 @@ func (c *deliveriesCommand) printDeliveries(ctx context.Context, key cluster.Key
 	if err != nil {
 		return err
 	}
-	d, err := c.webhooks().Look(ctx, key.ID)
+	d, err := c.webhooks().ReadDeliveries(ctx, key.ID)
 	if err != nil {
 		return err
 	}
@@ -365,7 +365,7 @@ func (a *actionCommand) execute(ctx context.Context, key cluster.Key, choice web
 func (a *actionCommand) carryPlan(ctx context.Context, p *webhook.Plan) (int, error) {
 	webhooks := a.webhooks()
 	webhooks.Timeout = a.timeout
-	return webhooks.Carry(ctx, p)
+	return webhooks.Execute(ctx, p)
 }
 
 // printWarnings prints why a replay doesn't send all the chosen events.

@@ -78,7 +78,7 @@ func runWorker(p process, s *settings, open func(*worker) error) (err error) {
 		return withExitCode(exitError, err)
 	}
 	supervise.ReportCrashes(supervise.CrashFD)
-	reportPipe.Report(cluster.Guarded{}) // signal handlers are installed, so the supervisor may start forwarding
+	reportPipe.Report(cluster.LeaseReport{}) // signal handlers are installed, so the supervisor may start forwarding
 	leaving, drain := context.WithCancel(context.Background())
 	defer drain()
 	w := &worker{nodeProcess: n, gc: footprint.NewGCTuner(), reportPipe: reportPipe, leaving: leaving, onOrphaned: func() {}}
@@ -99,10 +99,10 @@ func runWorker(p process, s *settings, open func(*worker) error) (err error) {
 
 // openForKinds opens the node of drm run, with the built-in kinds.
 func (w *worker) openForKinds(stdout io.Writer) error {
-	if err := w.openNode(func(*slog.Logger) func(cluster.Guarded) { return w.reportPipe.NewChannel().Report }, 0); err != nil {
+	if err := w.openNode(func(*slog.Logger) func(cluster.LeaseReport) { return w.reportPipe.NewChannel().Report }, 0); err != nil {
 		return err
 	}
-	specs.KeepFiles(w.envFile)
+	specs.ProtectFiles(w.envFile)
 	w.member.AddListener(w.debugListen) // a heap profile has secrets
 	kinds.Add((*drm.Node)(w.member), kinds.Options{
 		Stdout: stdout, AllowPrivate: w.egressPrivate, AllowLoopback: w.egressLoopback,
@@ -112,7 +112,7 @@ func (w *worker) openForKinds(stdout io.Writer) error {
 }
 
 // openNode opens the node from the flags. newLeaseReporter and stopGrace are passed on to node.Config.
-func (w *worker) openNode(newLeaseReporter func(*slog.Logger) func(cluster.Guarded), stopGrace time.Duration) error {
+func (w *worker) openNode(newLeaseReporter func(*slog.Logger) func(cluster.LeaseReport), stopGrace time.Duration) error {
 	cfg, err := w.etcdConfig(w.log)
 	if err != nil {
 		return err

@@ -57,7 +57,7 @@ type member struct {
 	ended   chan struct{}
 
 	mu     sync.Mutex
-	leases cluster.Guarded
+	leases cluster.LeaseReport
 }
 
 // Start starts a node that runs resources of kind Kind, and doesn't wait for it to join. Only self.ID is required.
@@ -84,7 +84,7 @@ func (c *Cluster) startNode(self cluster.Node, kind string) error {
 	n.Node, err = node.Open(ctx, node.Config{
 		Self: cluster.Node{ID: self.ID, Zone: self.Zone, Labels: self.Labels, Capacity: self.Capacity, Weight: self.Weight},
 		Etcd: cfg, SkipCheck: true, TTL: c.TTL, DrainTimeout: time.Minute, Log: slog.New(slog.DiscardHandler),
-		NewLeaseReporter: func(*slog.Logger) func(cluster.Guarded) { return n.recordLeases }, Observe: c.observe,
+		NewLeaseReporter: func(*slog.Logger) func(cluster.LeaseReport) { return n.recordLeases }, Observe: c.observe,
 	})
 	if err != nil {
 		stopRun()
@@ -100,11 +100,11 @@ func (c *Cluster) startNode(self cluster.Node, kind string) error {
 }
 
 // recordLeases stores the node's latest report of its leases, in place of a supervisor.
-func (m *member) recordLeases(g cluster.Guarded) {
+func (m *member) recordLeases(report cluster.LeaseReport) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if g.Named > 0 { // after its store was closed, a node may begin a term without any lease
-		m.leases = g
+	if report.Named > 0 { // after its store was closed, a node may begin a term without any lease
+		m.leases = report
 	}
 }
 
@@ -258,7 +258,7 @@ func (m *member) crash(ctx context.Context) error {
 }
 
 // lastLeases returns the node's latest report of its leases.
-func (m *member) lastLeases() cluster.Guarded {
+func (m *member) lastLeases() cluster.LeaseReport {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.leases
@@ -269,10 +269,10 @@ func (m *member) lastLeases() cluster.Guarded {
 func (m *member) close(ctx context.Context) error {
 	m.stopRun()
 	<-m.ended
-	g := m.lastLeases()
-	ids := make([]cluster.LeaseID, g.Named)
+	report := m.lastLeases()
+	ids := make([]cluster.LeaseID, report.Named)
 	for i := range ids {
-		ids[i] = g.Term.Lease(i)
+		ids[i] = report.Term.Lease(i)
 	}
 	return errors.Join(cluster.RevokeTerm(ctx, m.store, ids), m.Node.Close(), m.store.Close())
 }

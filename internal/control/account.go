@@ -44,10 +44,10 @@ func NewStamp(c cluster.Claim) Stamp { return Stamp{HashAccount(c.Spec), c.SpecR
 
 // Disowns reports whether a position with the stamp stored belongs to another account than s; see Origin.IsOtherAccount.
 // Otherwise the caller should soon store the position with s, so that a later edit is not taken for another account.
-func (s Stamp) Disowns(ctx context.Context, book *state.Book, key cluster.Key, stored Stamp) (bool, error) {
+func (s Stamp) Disowns(ctx context.Context, batcher *state.Batcher, key cluster.Key, stored Stamp) (bool, error) {
 	if stored.Account == "" || stored.Account == s.Account {
 		return false, nil
 	}
-	origin, err := ReadOrigin(ctx, book.Store(), key)
+	origin, err := ReadOrigin(ctx, batcher.Store(), key)
 	return origin.IsOtherAccount(stored, s), err
 }

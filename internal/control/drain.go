@@ -77,7 +77,7 @@ func (c *Client) Drain(ctx context.Context, node string, o DrainOptions) (*Drain
 		d.rev, err = c.putCordon(ctx, &d.Cordon, o.Reason, true, cluster.Record{})
 	}
 	if err == nil {
-		err = c.findOthers(ctx, s, d)
+		err = c.loadOthers(ctx, s, d)
 	}
 	return d, err
 }
@@ -162,13 +162,13 @@ func (c *Client) checkDrained(ctx context.Context, s *cluster.Snapshot, d *Drain
 		done, err = c.checkNewHolders(ctx, s, p)
 	}
 	if err == nil && (done || len(p.Awaited) > 0) {
-		err = c.findOthers(ctx, s, d)
+		err = c.loadOthers(ctx, s, d)
 	}
 	return done && len(p.Awaited) == 0, err
 }
 
-// findOthers sets d.Others, and those of them for which the drain waits.
-func (c *Client) findOthers(ctx context.Context, s *cluster.Snapshot, d *Drain) error {
+// loadOthers sets d.Others, and those of them for which the drain waits.
+func (c *Client) loadOthers(ctx context.Context, s *cluster.Snapshot, d *Drain) error {
 	others, err := c.listOccupants(ctx, s, d.Node, d.options.OwnEpoch)
 	if err != nil {
 		return err
@@ -309,8 +309,8 @@ func (p *DrainProgress) compareStatuses(troubles map[cluster.Key]*Status) bool {
 	return len(p.newTroubles) == 0
 }
 
-// Elsewhere describes where the moved resources are, such as "3 on a, 2 on b".
-func (p *DrainProgress) Elsewhere() string {
+// DescribeDestinations describes where the moved resources are, such as "3 on a, 2 on b".
+func (p *DrainProgress) DescribeDestinations() string {
 	var parts []string
 	for _, node := range slices.Sorted(maps.Keys(p.byNode)) {
 		parts = append(parts, fmt.Sprintf("%d on %s", p.byNode[node], node))
@@ -334,7 +334,7 @@ func (p *DrainProgress) String() string {
 	if p.waiting > 0 {
 		parts = append(parts, fmt.Sprintf("%d waiting for a holder", p.waiting))
 	}
-	if e := p.Elsewhere(); e != "" {
+	if e := p.DescribeDestinations(); e != "" {
 		parts = append(parts, e)
 	}
 	switch {

@@ -112,9 +112,9 @@ func (e *Etcd) SnapshotFor(ctx context.Context, key cluster.Key) (*cluster.Snaps
 	return s, err
 }
 
-// Events returns a part of a topic, as eventlog.Look does.
+// Events returns a part of a topic, as eventlog.ReadTopic does.
 func (e *Etcd) Events(ctx context.Context, topic string, after *events.Position, limit int) (eventlog.Excerpt, error) {
-	return eventlog.Look(ctx, e.store, topic, after, limit)
+	return eventlog.ReadTopic(ctx, e.store, topic, after, limit)
 }
 
 // HasKind reports whether any resource is of the kind.

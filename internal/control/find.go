@@ -24,7 +24,7 @@ func (c *Client) SnapshotFor(ctx context.Context, key cluster.Key) (*cluster.Sna
 	}
 	var s *cluster.Snapshot
 	if err == nil {
-		s, err = cluster.Look(ctx, &part, func() cluster.Instant { return 1 })
+		s, err = cluster.TakeSnapshot(ctx, &part, func() cluster.Instant { return 1 })
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read cluster state: %w", err)
@@ -35,9 +35,9 @@ func (c *Client) SnapshotFor(ctx context.Context, key cluster.Key) (*cluster.Sna
 	return c.Snapshot(ctx)
 }
 
-// partialListing is a cluster.Store for cluster.Look, whose control range has only the records that were added.
+// partialListing is a cluster.Store for cluster.TakeSnapshot, whose control range has only the records that were added.
 type partialListing struct {
-	cluster.Store // nil: Look calls only Follow
+	cluster.Store // nil: TakeSnapshot calls only Follow
 	batch         cluster.Batch
 }
 

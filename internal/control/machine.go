@@ -105,7 +105,7 @@ func listNeighbours(s *cluster.Snapshot, node string) (neighbours []cluster.Node
 		}
 		host, hasSuffix := strings.CutSuffix(n.ID, "-"+n.Kinds[0])
 		_, isNode := s.Node(host)
-		if host == node || !(hasSuffix && isNode) && n.Life.Boot != "" && n.Life.Boot == self.Life.Boot {
+		if host == node || !(hasSuffix && isNode) && n.Process.Boot != "" && n.Process.Boot == self.Process.Boot {
 			neighbours = append(neighbours, n)
 		}
 	}

@@ -167,7 +167,7 @@ func (c *Client) findDeparted(ctx context.Context, now *cluster.Snapshot) ([]dep
 	}
 	slices.SortFunc(found, func(a, b departedNode) int { return strings.Compare(a.ID, b.ID) })
 	for i := range found[:min(len(found), maxNodesWithHeld)] {
-		if err := c.findHeld(ctx, &found[i]); err != nil && !errors.Is(err, lease.ErrForgotten) {
+		if err := c.loadHeld(ctx, &found[i]); err != nil && !errors.Is(err, lease.ErrForgotten) {
 			return nil, err
 		}
 	}
@@ -225,9 +225,9 @@ func (c *Client) findLastVersion(ctx context.Context, n departedNode, gone int64
 	return n, nil
 }
 
-// findHeld sets n.Held and n.Since, from the last revision of the node's term. A key that is marked as over remains
+// loadHeld sets n.Held and n.Since, from the last revision of the node's term. A key that is marked as over remains
 // until its lease expires, while other nodes replace the claims. Otherwise the key goes first, before any claim.
-func (c *Client) findHeld(ctx context.Context, n *departedNode) error {
+func (c *Client) loadHeld(ctx context.Context, n *departedNode) error {
 	live := *n
 	for live.Over != nil {
 		var err error
@@ -244,12 +244,12 @@ func (c *Client) findHeld(ctx context.Context, n *departedNode) error {
 		return fmt.Errorf("read the former claims of node %s: %w", n.ID, err)
 	}
 	n.heldKnown = true
-	return c.findTakeover(ctx, n, live.Rev)
+	return c.loadTakeoverTime(ctx, n, live.Rev)
 }
 
-// findTakeover sets n.Since to the earliest takeover among the first 100 resources of n.Held, which the node held at
-// the revision heldAt.
-func (c *Client) findTakeover(ctx context.Context, n *departedNode, heldAt int64) error {
+// loadTakeoverTime sets n.Since to the earliest takeover among the first 100 resources of n.Held, which the node held
+// at the revision heldAt.
+func (c *Client) loadTakeoverTime(ctx context.Context, n *departedNode, heldAt int64) error {
 	const few = 100
 	var paths []string
 	for _, key := range n.Held[:min(len(n.Held), few)] {
@@ -285,7 +285,7 @@ func selectTakeover(takeovers []time.Time, now time.Time) time.Time {
 }
 
 const (
-	// clockTick is the unit of cluster.Life.Started.
+	// clockTick is the unit of cluster.ProcessIdentity.Started.
 	clockTick = 10 * time.Millisecond
 	// maxKeyVersions bounds how many versions of a node's key PastCrashes reads.
 	maxKeyVersions = 50
@@ -296,26 +296,26 @@ const (
 // the machine's boot. rev is a revision at which the node is live. The result has the cause of each crash, latest
 // first; an unknown cause is empty.
 func (c *Client) PastCrashes(ctx context.Context, node cluster.Node, rev int64, period time.Duration) (causes []string, err error) {
-	successor := node.Life
+	successor := node.Process
 	for range maxKeyVersions {
-		if time.Duration(node.Life.Started-successor.Started)*clockTick >= period {
+		if time.Duration(node.Process.Started-successor.Started)*clockTick >= period {
 			break
 		}
 		was, err := c.findKeyVersion(ctx, node.ID, rev)
 		if err != nil && !errors.Is(err, lease.ErrForgotten) {
 			return nil, err
 		}
-		if err != nil || was.Life.Boot != node.Life.Boot {
+		if err != nil || was.Process.Boot != node.Process.Boot {
 			break
 		}
 		switch {
-		case was.Life == successor, was.Leaving:
+		case was.Process == successor, was.Leaving:
 		case was.Over == nil:
 			causes = append(causes, "")
 		case was.Over.Reason == "":
 			causes = append(causes, was.Over.Ended)
 		}
-		successor, rev = was.Life, was.modRev-1
+		successor, rev = was.Process, was.modRev-1
 	}
 	return causes, nil
 }

@@ -91,7 +91,7 @@ func (s testEtcd) addNode(id string, term cluster.TermID, leaving bool, claims .
 
 func (s testEtcd) findDeparted() []departedNode {
 	s.Helper()
-	now, err := cluster.Look(s.Context(), s.Store, lease.Boottime)
+	now, err := cluster.TakeSnapshot(s.Context(), s.Store, lease.Boottime)
 	if err != nil {
 		s.Fatal(err)
 	}
@@ -137,7 +137,7 @@ func TestResourcesOfANodeThatIsMarkedAsOver(t *testing.T) {
 	s.addNode("alive", alive, false)
 	s.addNode("dead", dead, false, "claims/websocket/x")
 	s.advance(20)
-	if err := cluster.EndTerm(t.Context(), s.Store, cluster.Guarded{Node: "dead", Term: dead}, "it was killed", 0); err != nil {
+	if err := cluster.EndTerm(t.Context(), s.Store, cluster.LeaseReport{Node: "dead", Term: dead}, "it was killed", 0); err != nil {
 		t.Fatal(err)
 	}
 	s.put("claims/websocket/x", cluster.ClaimValue{Node: "alive"}, alive, 1)

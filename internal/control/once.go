@@ -66,8 +66,8 @@ func (c *Client) ReadOnce(ctx context.Context, name string) (state OnceState, er
 	return state, nil
 }
 
-// Verdict says whether a call may run, by its time. It may if neither Taken nor Overtaken is set.
-type Verdict struct {
+// OnceVerdict says whether a call may run, by its time. It may if neither Taken nor Overtaken is set.
+type OnceVerdict struct {
 	// Taken is the time of a call in the same period that was chosen, or zero.
 	Taken time.Time
 	// Overtaken means that a call of a later period was chosen.
@@ -80,7 +80,7 @@ type Verdict struct {
 //
 // A time that is ahead of now overtakes no call, or one wrong clock would stop the job for good. While clocks are known
 // to disagree, the marker's lease measures the period instead.
-func (o OnceState) Judge(call Call, now time.Time) (v Verdict) {
+func (o OnceState) Judge(call Call, now time.Time) (v OnceVerdict) {
 	chosen := o.Record.listChosen()
 	if o.Marker.Rev != 0 {
 		var marker Run
@@ -108,7 +108,7 @@ func (o OnceState) Judge(call Call, now time.Time) (v Verdict) {
 }
 
 // ReplaceMarker returns the write by which a call is chosen, unless another one has been since o was read. wrongClock
-// is that of the call's Verdict.
+// is that of the call's OnceVerdict.
 func (o OnceState) ReplaceMarker(call Call, now time.Time, wrongClock string) (op cluster.Op, err error) {
 	op = cluster.Op{If: []cluster.Guard{{Path: o.Marker.Path, Rev: o.Marker.Rev}}, Path: o.Marker.Path}
 	op.Value, err = json.Marshal(LastRun{call.expression(), Run{Due: call.Due, Node: call.Node, Result: RunClaimed, Error: wrongClock, Started: now}})

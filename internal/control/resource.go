@@ -154,7 +154,7 @@ func (r *Resource) markUnheld(storeError func() error) {
 	case cluster.UnheldInvalid:
 		r.Phase = Troubled
 	case cluster.UnheldWaiting:
-		r.Pending.Hindered(storeError())
+		r.Pending.SetWriteError(storeError())
 	}
 }
 

@@ -191,7 +191,7 @@ func (c *Client) reportSchedule(name string, record *ScheduleRecord, processes [
 	if !record.Since.IsZero() {
 		s.Next = set.Next(record.Covered()).UTC()
 	}
-	s.findProblems(record, allKnown, now)
+	s.setProblems(record, allKnown, now)
 	alarm := c.Alarm()
 	if alarm != "" {
 		s.Reasons = append(s.Reasons, describeAlarm(alarm)+", so no run can begin, and no result can be recorded")
@@ -210,8 +210,8 @@ func (c *Client) reportSchedule(name string, record *ScheduleRecord, processes [
 	return s
 }
 
-// findProblems sets Problems and Reasons.
-func (s *Schedule) findProblems(record *ScheduleRecord, allKnown bool, now time.Time) {
+// setProblems sets Problems and Reasons.
+func (s *Schedule) setProblems(record *ScheduleRecord, allKnown bool, now time.Time) {
 	add := func(p Problem, format string, args ...any) {
 		s.Problems, s.Reasons = append(s.Problems, p), append(s.Reasons, fmt.Sprintf(format, args...))
 	}

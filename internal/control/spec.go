@@ -263,8 +263,8 @@ func newInvalidSpecError(err error) *InvalidSpecError {
 	for _, err := range all {
 		m := Mistake{Message: strings.TrimPrefix(err.Error(), "read spec: ")}
 		m.Field = sharedField.FindString(m.Message)
-		if e, ok := errors.AsType[*specs.SpecError](err); ok {
-			m = Mistake{Field: cmp.Or(e.Field, m.Field), Line: e.Line, Column: e.Column, Message: e.Says()}
+		if e, ok := errors.AsType[*specs.Error](err); ok {
+			m = Mistake{Field: cmp.Or(e.Field, m.Field), Line: e.Line, Column: e.Column, Message: e.Summary()}
 		}
 		invalid.Mistakes = append(invalid.Mistakes, m)
 	}

@@ -13,7 +13,8 @@ const decodedOverhead = 512
 // cachedValue is the value of an event in a Log's cache.
 type cachedValue struct {
 	value []byte
-	// decode decodes value once for all readers. It is nil until the event is read in a topic with several Feeds.
+	// decode decodes value once for all readers. It is nil until the event is read in a topic with several
+	// Subscriptions.
 	decode func() events.Event
 }
 
@@ -33,7 +34,7 @@ func (l *Log) readCached(entries []*entry) []events.Event {
 		if !e.isCached {
 			break
 		}
-		if value := e.value; e.decode == nil && len(e.topic.subscriptions) > 1 {
+		if value := e.value; e.decode == nil && len(e.topic.readers) > 1 {
 			e.decode = sync.OnceValue(func() events.Event { return e.toEvent(value) })
 			l.cachedBytes += e.measureMemory() - int64(len(value))
 		}

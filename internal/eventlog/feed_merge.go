@@ -6,29 +6,29 @@ import (
 	"github.com/drm-cluster/drm/events"
 )
 
-// subscription ties a Feed to one of its topics.
-type subscription struct {
+// topicReader ties a Subscription to one of its topics.
+type topicReader struct {
 	topic *topic
-	// next is not later than the topic's first entry that the Feed has not passed, and is nil only if there is none. It
-	// may be an entry that was passed or removed; merger.seek corrects that.
+	// next is not later than the topic's first entry that the Subscription has not passed, and is nil only if there is
+	// none. It may be an entry that was passed or removed; merger.seek corrects that.
 	next  *entry
-	index int // in the Feed's merger
+	index int // in the Subscription's merger
 }
 
-// merger merges the topics of a Feed. It is a heap ordered by subscription.next, so that finding the next entry doesn't
-// visit the topics that have none.
-type merger []*subscription
+// merger merges the topics of a Subscription. It is a heap ordered by topicReader.next, so that finding the next entry
+// doesn't visit the topics that have none.
+type merger []*topicReader
 
 // seek returns the first entry after a position in any of the topics, or nil. It passes the entries up to that
 // position: only include makes it return one of them again.
 func (m *merger) seek(after events.Position) *entry {
 	for len(*m) > 0 {
-		s := (*m)[0]
-		e := s.next
+		r := (*m)[0]
+		e := r.next
 		if e == nil || e.deletedRev == 0 && e.at.Compare(after) > 0 {
 			return e
 		}
-		if s.next = s.topic.firstAfter(after); s.next == e {
+		if r.next = r.topic.firstAfter(after); r.next == e {
 			return e // deleted, but still in its topic
 		}
 		heap.Fix(m, 0)
@@ -36,11 +36,11 @@ func (m *merger) seek(after events.Position) *entry {
 	return nil
 }
 
-// include makes sure that seek considers e, an entry of the topic of s.
-func (m *merger) include(s *subscription, e *entry) {
-	if isBefore(e, s.next) {
-		s.next = e
-		heap.Fix(m, s.index)
+// include makes sure that seek considers e, an entry of the topic of r.
+func (m *merger) include(r *topicReader, e *entry) {
+	if isBefore(e, r.next) {
+		r.next = e
+		heap.Fix(m, r.index)
 	}
 }
 
@@ -62,14 +62,14 @@ func (m *merger) Swap(i, j int) {
 
 // Push implements heap.Interface.
 func (m *merger) Push(x any) {
-	s := x.(*subscription)
-	s.index, *m = len(*m), append(*m, s)
+	r := x.(*topicReader)
+	r.index, *m = len(*m), append(*m, r)
 }
 
 // Pop implements heap.Interface.
 func (m *merger) Pop() any {
 	last := len(*m) - 1
-	s := (*m)[last]
+	r := (*m)[last]
 	(*m)[last], *m = nil, (*m)[:last]
-	return s
+	return r
 }

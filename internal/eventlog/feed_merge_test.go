@@ -13,11 +13,12 @@ import (
 	"github.com/drm-cluster/drm/events"
 )
 
-// Whatever is put, overwritten, deleted and half read, a Feed picks the first stored events that it has not passed.
-func TestAFeedMergesChangingTopics(t *testing.T) {
+// Whatever is put, overwritten, deleted and half read, a Subscription picks the first stored events that it has not
+// passed.
+func TestASubscriptionMergesChangingTopics(t *testing.T) {
 	for seed := range uint64(20) {
 		random, l := rand.New(rand.NewPCG(seed, 0)), Open(nil, Options{})
-		f, stored := l.Subscribe([]string{"a*", "b0"}, events.Position{}), map[string]events.Position{}
+		sub, stored := l.Subscribe([]string{"a*", "b0"}, events.Position{}), map[string]events.Position{}
 		for rev := int64(1); rev < 1000; rev++ {
 			b, topics := cluster.Batch{Rev: rev}, 1+int(seed)
 			for _, id := range random.Perm(12)[:random.IntN(4)] {
@@ -33,11 +34,11 @@ func TestAFeedMergesChangingTopics(t *testing.T) {
 				continue // a backlog builds up
 			}
 			want := slices.SortedFunc(maps.Values(stored), events.Position.Compare)
-			want = slices.DeleteFunc(want, func(p events.Position) bool { return p.Compare(f.after) <= 0 })
-			isDrained := f.IsDrained()
-			picked, gap := f.pickEntries(8)
+			want = slices.DeleteFunc(want, func(p events.Position) bool { return p.Compare(sub.after) <= 0 })
+			isDrained := sub.IsDrained()
+			picked, gap := sub.pickEntries(8)
 			if gap != nil {
-				picked, _ = f.pickEntries(8)
+				picked, _ = sub.pickEntries(8)
 			}
 			var got []events.Event
 			for _, e := range picked {
@@ -48,13 +49,13 @@ func TestAFeedMergesChangingTopics(t *testing.T) {
 				t.Fatalf("seed %d, revision %d: picked %v, drained: %v; want the first of %v", seed, rev, names(got), isDrained, want)
 			}
 			if n := random.IntN(len(got) + 1); n > 0 {
-				f.advancePast(picked[:n], got[:n])
+				sub.advancePast(picked[:n], got[:n])
 			}
 		}
 	}
 }
 
-// An event costs a Feed with a glob about the same among 20 topics and among 40,000.
+// An event costs a Subscription with a glob about the same among 20 topics and among 40,000.
 func TestAnEventVisitsOnlyItsTopic(t *testing.T) {
 	measureBytes := func(topics int) uint64 {
 		l, rev := Open(nil, Options{}), int64(0)
@@ -66,7 +67,7 @@ func TestAnEventVisitsOnlyItsTopic(t *testing.T) {
 		for i := range topics {
 			put(i)
 		}
-		f := l.Subscribe([]string{"accounts.*"}, events.Position{Rev: rev + 1})
+		sub := l.Subscribe([]string{"accounts.*"}, events.Position{Rev: rev + 1})
 		for name, other := range l.topics {
 			if name != "accounts.7" {
 				other.entries = []*entry{nil} // a visit panics
@@ -76,7 +77,7 @@ func TestAnEventVisitsOnlyItsTopic(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		for range 1000 {
 			put(7)
-			if got, err := f.Next(t.Context(), 10); len(got) != 1 || err != nil || !f.IsDrained() {
+			if got, err := sub.Next(t.Context(), 10); len(got) != 1 || err != nil || !sub.IsDrained() {
 				t.Fatalf("got %v, %v; want the one event", names(got), err)
 			}
 		}

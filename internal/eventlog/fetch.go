@@ -82,9 +82,9 @@ func (l *Log) estimateSize(e *entry) int64 {
 // fetchValues reads as many of the first entries as the window allows, and returns their records. If another reader has
 // the first entry, fetchValues waits for that read and returns none; the caller then looks into the cache again.
 //
-// A value is cached only if its topic has more Feeds than ownFeeds, which is 1 if a Feed reads and otherwise 0. So a
-// backlog with one reader doesn't displace new events.
-func (l *Log) fetchValues(ctx context.Context, entries []*entry, ownFeeds int) ([]cluster.Record, error) {
+// A value is cached only if its topic has more Subscriptions than ownReaders, which is 1 if a Subscription reads and
+// otherwise 0. So a backlog with one reader doesn't displace new events.
+func (l *Log) fetchValues(ctx context.Context, entries []*entry, ownReaders int) ([]cluster.Record, error) {
 	f, err := l.awaitRoom(ctx, entries)
 	if err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func (l *Log) fetchValues(ctx context.Context, entries []*entry, ownFeeds int) (
 		e := entries[i]
 		l.measureEntry(e, r.Value) // if the key has changed, the watch is about to delete the entry
 		e.topic.guess, l.window.guess = updateGuess(e.topic.guess, int64(e.bytes)), updateGuess(l.window.guess, int64(e.bytes))
-		if e.isStoredIn(r) && len(e.topic.subscriptions) > ownFeeds {
+		if e.isStoredIn(r) && len(e.topic.readers) > ownReaders {
 			l.cacheValue(e, r.Value)
 		}
 	}
@@ -173,13 +173,13 @@ func (l *Log) takeRoom(entries []*entry) (f fetch, ok bool) {
 func (e *entry) isStoredIn(r cluster.Record) bool { return !r.Deleted && r.Rev == e.at.Rev }
 
 // readEntries returns the events of the first n entries, from the cache or the store. n is at least 1. It omits the
-// events that were deleted or overwritten. ownFeeds is that of fetchValues.
-func (l *Log) readEntries(ctx context.Context, entries []*entry, ownFeeds int) (found []events.Event, n int, _ error) {
+// events that were deleted or overwritten. ownReaders is that of fetchValues.
+func (l *Log) readEntries(ctx context.Context, entries []*entry, ownReaders int) (found []events.Event, n int, _ error) {
 	for {
 		if found := l.readCached(entries); len(found) > 0 {
 			return found, len(found), nil
 		}
-		records, err := l.fetchValues(ctx, entries, ownFeeds)
+		records, err := l.fetchValues(ctx, entries, ownReaders)
 		found = slices.Grow(found, len(records))
 		for i, r := range records {
 			if entries[i].isStoredIn(r) {

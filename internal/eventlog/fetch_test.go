@@ -42,7 +42,7 @@ func TestReadsKeepToTheWindowAndARetryIsSmaller(t *testing.T) {
 	}
 }
 
-func TestFeedsShareTheReadOfAnEvent(t *testing.T) {
+func TestSubscriptionsShareTheReadOfAnEvent(t *testing.T) {
 	r := newColdRig(t, 50, 1000)
 	got := make([][]events.Event, 20)
 	r.Subscribe([]string{"a"}, events.Position{}) // so that the first reader is not alone

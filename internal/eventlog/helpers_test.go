@@ -109,10 +109,10 @@ func (r *rig) del(path string, opts ...clientv3.OpOption) {
 }
 
 // next reads n events.
-func (r *rig) next(f *Feed, n int) (got []events.Event) {
+func (r *rig) next(sub *Subscription, n int) (got []events.Event) {
 	r.t.Helper()
 	for len(got) < n {
-		es, err := f.Next(r.ctx, n-len(got))
+		es, err := sub.Next(r.ctx, n-len(got))
 		if err != nil {
 			r.t.Fatalf("after %d events: %v", len(got), err)
 		}

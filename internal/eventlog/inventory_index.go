@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// eventsPerLock is how many entries ListEvents copies at a time, so that a long topic holds up no Feed.
+	// eventsPerLock is how many entries ListEvents copies at a time, so that a long topic holds up no Subscription.
 	eventsPerLock = 256
 	// eventsPerMeasurement is the most events that Measure reads in one request.
 	eventsPerMeasurement = 16

@@ -37,7 +37,7 @@ var (
 	// ErrAnother means that the log was deleted and created again. Earlier positions are no longer valid, and the
 	// unread events of the old log are lost.
 	ErrAnother = errors.New("the log was deleted and created again")
-	// ErrClosed means that the Log's Run has returned, or that the Feed was closed.
+	// ErrClosed means that the Log's Run has returned, or that the Subscription was closed.
 	ErrClosed = errors.New("the log of events is closed")
 )
 
@@ -61,12 +61,12 @@ type Log struct {
 
 	mu          sync.Mutex
 	topics      map[string]*topic
-	globs       map[*Feed]struct{} // Feeds with globs, which may match topics created later
-	rev         int64              // the index is complete up to here; 0 before the first listing
-	revChanged  chan struct{}      // closed and replaced when rev advances
-	cached      []*entry           // entries whose values were cached, oldest first
-	numCached   int                // how many values are cached now
-	cachedBytes int64              // their total size
+	globs       map[*Subscription]struct{} // Subscriptions with globs, which may match topics created later
+	rev         int64                      // the index is complete up to here; 0 before the first listing
+	revChanged  chan struct{}              // closed and replaced when rev advances
+	cached      []*entry                   // entries whose values were cached, oldest first
+	numCached   int                        // how many values are cached now
+	cachedBytes int64                      // their total size
 	totals      totals
 	window      fetchWindow
 	wakeups     wakeups
@@ -75,7 +75,7 @@ type Log struct {
 	listingRev int64
 }
 
-// Open returns a Log. It reads nothing until Run is running and Subscribe, Exceeds, Look or Inventory has been
+// Open returns a Log. It reads nothing until Run is running and Subscribe, Exceeds, ReadTopic or Inventory has been
 // called.
 func Open(store *lease.Store, o Options) *Log {
 	if o.Log == nil {
@@ -87,8 +87,8 @@ func Open(store *lease.Store, o Options) *Log {
 	return &Log{
 		store: store, log: o.Log, maxBytes: o.Memory,
 		started: make(chan struct{}), stopped: make(chan struct{}), probe: make(chan struct{}, 1), revChanged: make(chan struct{}),
-		topics: map[string]*topic{}, globs: map[*Feed]struct{}{}, window: newFetchWindow(),
-		wakeups: wakeups{due: map[*Feed]struct{}{}},
+		topics: map[string]*topic{}, globs: map[*Subscription]struct{}{}, window: newFetchWindow(),
+		wakeups: wakeups{due: map[*Subscription]struct{}{}},
 	}
 }
 
@@ -143,7 +143,7 @@ func (l *Log) applyBatch(b cluster.Batch) {
 			}
 		}
 	}
-	l.wakeFeeds()
+	l.wakeSubscriptions()
 	l.rev = b.Rev
 	close(l.revChanged)
 	l.revChanged = make(chan struct{})
@@ -162,8 +162,8 @@ func (l *Log) Origin(ctx context.Context, k cluster.Key) (events.Position, error
 	return events.Position{Rev: found[0].Created}, nil
 }
 
-// Get returns the event with the given ref, or ErrGone if it is no longer in the log. It may be called while a Feed is
-// open.
+// Get returns the event with the given ref, or ErrGone if it is no longer in the log. It may be called while a
+// Subscription is open.
 func (l *Log) Get(ctx context.Context, ref string) (events.Event, error) {
 	name, _, at, err := ParseRef(ref)
 	if err != nil {
@@ -276,12 +276,12 @@ type entry struct {
 
 // topic is the index of one topic, with its entries in log order.
 type topic struct {
-	name          string
-	entries       []*entry
-	byPath        map[string]*entry // the entries that are not deleted
-	numDeleted    int               // how many of entries are deleted
-	subscriptions map[*Feed]*subscription
-	guess         int64 // the size to expect of an event that was only listed; 0 before the first read
+	name       string
+	entries    []*entry
+	byPath     map[string]*entry // the entries that are not deleted
+	numDeleted int               // how many of entries are deleted
+	readers    map[*Subscription]*topicReader
+	guess      int64 // the size to expect of an event that was only listed; 0 before the first read
 }
 
 // indexAfter returns the index of the first entry after a position.
@@ -333,11 +333,11 @@ func (t *topic) compact() {
 	}
 }
 
-// recordGaps records a gap in each Feed that has not reached the deleted entries.
+// recordGaps records a gap in each Subscription that has not reached the deleted entries.
 func (t *topic) recordGaps() {
-	for f := range t.subscriptions {
-		for _, e := range t.entries[t.indexAfter(f.after):] {
-			f.recordGap(e)
+	for sub := range t.readers {
+		for _, e := range t.entries[t.indexAfter(sub.after):] {
+			sub.recordGap(e)
 		}
 	}
 }
@@ -346,10 +346,10 @@ func (t *topic) recordGaps() {
 func (l *Log) ensureTopic(name string) *topic {
 	t := l.topics[name]
 	if t == nil {
-		t = &topic{name: name, byPath: map[string]*entry{}, subscriptions: map[*Feed]*subscription{}}
+		t = &topic{name: name, byPath: map[string]*entry{}, readers: map[*Subscription]*topicReader{}}
 		l.topics[name] = t
-		for f := range l.globs {
-			f.joinIfMatches(t)
+		for sub := range l.globs {
+			sub.joinIfMatches(t)
 		}
 	}
 	return t
@@ -383,7 +383,8 @@ func FromRecord(r cluster.Record) events.Event {
 	return e
 }
 
-// applyPut adds the event in r to the index, replacing an earlier one under the same key, and wakes the topic's Feeds.
+// applyPut adds the event in r to the index, replacing an earlier one under the same key, and wakes the topic's
+// Subscriptions.
 func (l *Log) applyPut(r cluster.Record) {
 	listed, ok := listedOf(r)
 	if !ok {
@@ -404,9 +405,9 @@ func (l *Log) applyPut(r cluster.Record) {
 	if r.Value != nil {
 		l.cacheValue(e, r.Value)
 	}
-	for f, s := range t.subscriptions {
-		f.topics.include(s, e)
-		l.wakeups.due[f] = struct{}{}
+	for sub, r := range t.readers {
+		sub.topics.include(r, e)
+		l.wakeups.due[sub] = struct{}{}
 	}
 }
 
@@ -420,20 +421,20 @@ func (l *Log) applyDelete(path string, rev int64) {
 	}
 }
 
-// dropTopicIfUnused removes a topic without events, unless a Feed without globs has it. The other Feeds join the topic
-// again with its next event.
+// dropTopicIfUnused removes a topic without events, unless a Subscription without globs has it. The other Subscriptions
+// join the topic again with its next event.
 func (l *Log) dropTopicIfUnused(t *topic) {
 	if len(t.byPath) > 0 {
 		return
 	}
-	for f := range t.subscriptions {
-		if _, hasGlobs := l.globs[f]; !hasGlobs {
+	for sub := range t.readers {
+		if _, hasGlobs := l.globs[sub]; !hasGlobs {
 			return
 		}
 	}
 	t.recordGaps()
-	for f := range t.subscriptions {
-		f.leaveTopic(t)
+	for sub := range t.readers {
+		sub.leaveTopic(t)
 	}
 	delete(l.topics, t.name)
 }

@@ -16,15 +16,15 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-func TestAFeedGivesItsTopicsInOrder(t *testing.T) {
+func TestASubscriptionGivesItsTopicsInOrder(t *testing.T) {
 	r := newRig(t, Options{}).run()
 	r.publish("orders/2", "1", "other/1", "0", "orders/1", "1", "billing.eu/x", "1")
-	f := r.Subscribe([]string{"orders", "billing.*", "billing.eu", "ord*"}, events.Position{})
-	defer f.Close()
-	r.expectNames(r.next(f, 3), "billing.eu/x", "orders/1", "orders/2")
+	sub := r.Subscribe([]string{"orders", "billing.*", "billing.eu", "ord*"}, events.Position{})
+	defer sub.Close()
+	r.expectNames(r.next(sub, 3), "billing.eu/x", "orders/1", "orders/2")
 	r.publish("orders/9", "1", "orders/3", "1", "billing.us/a.b", "1")
 	r.publish("orders/0", "1")
-	got := r.next(f, 4)
+	got := r.next(sub, 4)
 	if got[0].Topic != "billing.us" || got[0].ID[:4] != "evt_" {
 		t.Errorf("the event under an odd key is %+v", got[0])
 	}
@@ -45,11 +45,11 @@ func TestAnOverwrittenKeyIsAnotherEvent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := r.Subscribe([]string{"orders"}, after)
-	defer f.Close()
-	first := r.next(f, 1)[0]
+	sub := r.Subscribe([]string{"orders"}, after)
+	defer sub.Close()
+	first := r.next(sub, 1)[0]
 	rev := r.publish("orders/1", "2")
-	second := r.next(f, 1)[0]
+	second := r.next(sub, 1)[0]
 	if second.ID != fmt.Sprintf("1-r%d", rev) || string(second.Data) != "2" {
 		t.Errorf("the second event is %+v", second)
 	}
@@ -63,10 +63,10 @@ func TestAnOverwrittenKeyIsAnotherEvent(t *testing.T) {
 
 func TestDeletedUnreadEventIsAGap(t *testing.T) {
 	r := newRig(t, Options{}).run()
-	f := r.Subscribe([]string{"orders"}, events.Position{})
-	defer f.Close()
+	sub := r.Subscribe([]string{"orders"}, events.Position{})
+	defer sub.Close()
 	r.publish("orders/1", "1")
-	r.next(f, 1)
+	r.next(sub, 1)
 	first := r.publish("orders/2", "1")
 	last := r.publish("orders/3", "1")
 	if _, err := r.Get(r.ctx, events.Event{Topic: "orders", ID: "3", At: events.Position{Rev: last}}.Ref()); err != nil {
@@ -78,10 +78,10 @@ func TestDeletedUnreadEventIsAGap(t *testing.T) {
 		t.Fatal(err)
 	}
 	var gap *GapError
-	if es, err := f.Next(r.ctx, 9); !errors.As(err, &gap) || gap.From.Rev != first || gap.To.Rev != last {
+	if es, err := sub.Next(r.ctx, 9); !errors.As(err, &gap) || gap.From.Rev != first || gap.To.Rev != last {
 		t.Fatalf("got %v, %v; want a gap from %d to %d", names(es), err, first, last)
 	}
-	r.expectNames(r.next(f, 1), "orders/4")
+	r.expectNames(r.next(sub, 1), "orders/4")
 }
 
 // After a compaction the keys are listed again. Events published meanwhile arrive in order, and deleted ones are a gap.
@@ -99,10 +99,10 @@ func TestACompactionLosesNothing(t *testing.T) {
 		}
 	}
 	end := r.runInBackground(follow)
-	f := r.Subscribe([]string{"orders"}, events.Position{})
-	defer f.Close()
+	sub := r.Subscribe([]string{"orders"}, events.Position{})
+	defer sub.Close()
 	r.publish("orders/z", "1")
-	r.next(f, 1)
+	r.next(sub, 1)
 	dead := r.publish("orders/a", "1")
 	if _, err := r.Get(r.ctx, events.Event{Topic: "orders", ID: "a", At: events.Position{Rev: dead}}.Ref()); err != nil {
 		t.Fatal(err)
@@ -119,10 +119,10 @@ func TestACompactionLosesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	var gap *GapError
-	if _, err := f.Next(r.ctx, 1); !errors.As(err, &gap) || gap.From.Rev != dead {
+	if _, err := sub.Next(r.ctx, 1); !errors.As(err, &gap) || gap.From.Rev != dead {
 		t.Fatalf("got %v; want a gap at %d", err, dead)
 	}
-	got := r.next(f, n+1)
+	got := r.next(sub, n+1)
 	if got[0].At.Name != "orders/e000000" || got[n].At.Name != "orders/0" || !slices.IsSortedFunc(got, func(a, b events.Event) int { return a.At.Compare(b.At) }) {
 		t.Errorf("%d events from %s to %s, not all in order", len(got), got[0].At, got[n].At)
 	}
@@ -131,11 +131,11 @@ func TestACompactionLosesNothing(t *testing.T) {
 func TestValuesInMemoryAreBounded(t *testing.T) {
 	const n, size, most = 2000, 1000, 100_000
 	r := newRig(t, Options{Memory: most}).run()
-	f := r.Subscribe([]string{"*"}, events.Position{})
-	defer f.Close()
+	sub := r.Subscribe([]string{"*"}, events.Position{})
+	defer sub.Close()
 	value := string(bytes.Repeat([]byte("x"), size))
 	r.publishMany("orders", n, value)
-	got := r.next(f, n)
+	got := r.next(sub, n)
 	r.mu.Lock()
 	held, kept := r.cachedBytes, r.numCached
 	r.mu.Unlock()
@@ -154,14 +154,14 @@ func TestTheBacklogIsCounted(t *testing.T) {
 	}
 	first := r.publish("a/1", "1", "b/1", "1")
 	r.publish("a/2", "1", "a/3", "1")
-	f, g := r.Subscribe([]string{"*"}, events.Position{}), r.Subscribe([]string{"a"}, events.Position{})
+	sub, g := r.Subscribe([]string{"*"}, events.Position{}), r.Subscribe([]string{"a"}, events.Position{})
 	defer g.Close()
-	r.next(f, 3)
+	r.next(sub, 3)
 	r.next(g, 1)
 	if n := r.Unread(); n != 1+2 {
 		t.Errorf("%d are unread; want 3", n)
 	}
-	f.Own("webhook/f")
+	sub.Own("webhook/f")
 	if all := r.Backlogs(); len(all) != 1 || all["webhook/f"] != 1 {
 		t.Errorf("the backlogs are %v; want 1 of webhook/f, and none of who has no name", all)
 	}
@@ -170,7 +170,7 @@ func TestTheBacklogIsCounted(t *testing.T) {
 	}
 	r.del("a/2")
 	rev := r.publish("a/4", "1")
-	f.Close()
+	sub.Close()
 	if err := r.awaitRevision(r.ctx, rev); err != nil {
 		t.Fatal(err)
 	}
@@ -193,15 +193,15 @@ func BenchmarkLog(b *testing.B) {
 	before := used()
 	b.ResetTimer()
 	r.run()
-	f := r.Subscribe([]string{"orders"}, events.Position{})
-	defer f.Close()
-	r.next(f, 1)
+	sub := r.Subscribe([]string{"orders"}, events.Position{})
+	defer sub.Close()
+	r.next(sub, 1)
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N), "ns-listed/op")
 	b.StopTimer()
 	b.ReportMetric(float64(used()-before)/float64(b.N), "B-kept/op")
 	b.StartTimer()
 	for read := 1; read < b.N; {
-		es, err := f.Next(r.ctx, 100)
+		es, err := sub.Next(r.ctx, 100)
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -209,29 +209,29 @@ func BenchmarkLog(b *testing.B) {
 	}
 }
 
-// A Feed with a glob keeps no topic whose events are gone. It still reports their loss, and finds later events.
-func TestGlobFeedForgetsEmptyTopics(t *testing.T) {
+// A Subscription with a glob keeps no topic whose events are gone. It still reports their loss, and finds later events.
+func TestGlobSubscriptionForgetsEmptyTopics(t *testing.T) {
 	r := newRig(t, Options{}).run()
-	f := r.Subscribe([]string{"named", "c*"}, events.Position{})
-	defer f.Close()
+	sub := r.Subscribe([]string{"named", "c*"}, events.Position{})
+	defer sub.Close()
 	r.publish("c1/1", "1", "c2/1", "1", "c3/1", "1", "named/1", "1")
-	r.next(f, 4)
+	r.next(sub, 4)
 	unread := r.publish("c2/2", "1")
 	r.del("", clientv3.WithPrefix())
 	if err := r.Inventory().CatchUp(r.ctx); err != nil {
 		t.Fatal(err)
 	}
 	r.mu.Lock()
-	if len(r.topics)+len(f.topics) > 0 {
-		t.Errorf("want no topics, got %d in the log and %d in the feed", len(r.topics), len(f.topics))
+	if len(r.topics)+len(sub.topics) > 0 {
+		t.Errorf("want no topics, got %d in the log and %d in the feed", len(r.topics), len(sub.topics))
 	}
 	r.mu.Unlock()
 	r.publish("c1/2", "1", "named/2", "1")
 	var gap *GapError
-	if _, err := f.Next(r.ctx, 1); !errors.As(err, &gap) || gap.From.Rev != unread {
+	if _, err := sub.Next(r.ctx, 1); !errors.As(err, &gap) || gap.From.Rev != unread {
 		t.Fatalf("got %v; want a gap at %d", err, unread)
 	}
-	r.expectNames(r.next(f, 2), "c1/2", "named/2")
+	r.expectNames(r.next(sub, 2), "c1/2", "named/2")
 }
 
 // The inventory counts listed, watched, overwritten and deleted events exactly.

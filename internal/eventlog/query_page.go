@@ -20,10 +20,10 @@ type Excerpt struct {
 // maxExcerptBytes limits the total size of the values in an Excerpt, unless a single event is larger.
 const maxExcerptBytes = 4 << 20
 
-// Look returns the first events of a topic after a position, or the last events if after is nil. It returns up to limit
-// events, which must be at least 1, and fewer if they are large. etcd selects them by revision; before etcd 3.7, Look
-// lists all keys of the topic.
-func Look(ctx context.Context, store *lease.Store, topic string, after *events.Position, limit int) (Excerpt, error) {
+// ReadTopic returns the first events of a topic after a position, or the last events if after is nil. It returns up to
+// limit events, which must be at least 1, and fewer if they are large. etcd selects them by revision; before etcd 3.7,
+// ReadTopic lists all keys of the topic.
+func ReadTopic(ctx context.Context, store *lease.Store, topic string, after *events.Position, limit int) (Excerpt, error) {
 	p := newPage(topic, after, limit)
 	err := p.selectInStore(ctx, store)
 	if errors.Is(err, errors.ErrUnsupported) {
@@ -35,16 +35,16 @@ func Look(ctx context.Context, store *lease.Store, topic string, after *events.P
 	return p.read(ctx, store)
 }
 
-// Look is like the function Look, but selects the events in the index, so that its cost doesn't depend on the size of
-// the topic. The first call starts following the log; until that is listed, etcd selects the events.
-func (l *Log) Look(ctx context.Context, topic string, after *events.Position, limit int) (Excerpt, error) {
+// ReadTopic is like the function ReadTopic, but selects the events in the index, so that its cost doesn't depend on the
+// size of the topic. The first call starts following the log; until that is listed, etcd selects the events.
+func (l *Log) ReadTopic(ctx context.Context, topic string, after *events.Position, limit int) (Excerpt, error) {
 	l.startOnce.Do(func() { close(l.started) })
 	if l.indexedRevision() == 0 {
-		return Look(ctx, l.store, topic, after, limit)
+		return ReadTopic(ctx, l.store, topic, after, limit)
 	}
 	switch err := l.catchUp(ctx); {
 	case errors.Is(err, ErrClosed):
-		return Look(ctx, l.store, topic, after, limit)
+		return ReadTopic(ctx, l.store, topic, after, limit)
 	case err != nil:
 		return Excerpt{}, fmt.Errorf("list topic %s: %w", topic, err)
 	}

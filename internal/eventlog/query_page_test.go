@@ -17,7 +17,7 @@ type lookFunc func(ctx context.Context, topic string, after *events.Position, li
 
 func lookInStore(store *lease.Store) lookFunc {
 	return func(ctx context.Context, topic string, after *events.Position, limit int) (Excerpt, error) {
-		return Look(ctx, store, topic, after, limit)
+		return ReadTopic(ctx, store, topic, after, limit)
 	}
 }
 
@@ -41,7 +41,7 @@ func TestPagesCoverATopic(t *testing.T) {
 		r.del(want[i])
 		want = slices.Delete(want, i, i+1)
 	}
-	for name, look := range map[string]lookFunc{"index": r.Look, "etcd": lookInStore(r.store)} {
+	for name, look := range map[string]lookFunc{"index": r.ReadTopic, "etcd": lookInStore(r.store)} {
 		var got []events.Event
 		for after, more := (events.Position{}), true; more; after = got[len(got)-1].At {
 			page, err := look(r.ctx, "orders", &after, 100)
@@ -82,7 +82,7 @@ func TestAPageReadsWhatItReturns(t *testing.T) {
 	for after, want := range map[*events.Position]int{nil: 10, {}: 10, &end: 0} {
 		countAllocations := func(topic string) float64 {
 			return testing.AllocsPerRun(1, func() {
-				if page, err := r.Look(ctx, topic, after, 10); len(page.Events) != want || err != nil { // the Log doesn't run yet
+				if page, err := r.ReadTopic(ctx, topic, after, 10); len(page.Events) != want || err != nil { // the Log doesn't run yet
 					t.Errorf("%d events of %s after %v, %v; want %d", len(page.Events), topic, after, err, want)
 				}
 			})
@@ -101,7 +101,7 @@ func TestAPageReadsWhatItReturns(t *testing.T) {
 		if _, err := r.client.Put(ctx, "/elsewhere", ""); err != nil { // the watch doesn't see it
 			t.Fatal(err)
 		}
-		page, err := r.Look(ctx, "large", nil, 1)
+		page, err := r.ReadTopic(ctx, "large", nil, 1)
 		if r.expectNames(page.Events, name); err != nil || listings.Load() > 0 {
 			t.Fatalf("%d listings, %v; want none", listings.Load(), err)
 		}

@@ -123,7 +123,7 @@ func TestTopicQuery(t *testing.T) {
 		{&events.Position{Rev: revs[0], Name: "orders/d"}, 3, "[orders/c orders/b orders/a]", false},
 		{after(revs[3] + 1), 3, "[]", false},
 	} {
-		got, err := Look(r.ctx, r.store, "orders", c.after, c.most)
+		got, err := ReadTopic(r.ctx, r.store, "orders", c.after, c.most)
 		if err != nil || fmt.Sprint(names(got.Events)) != c.want || got.More != c.more {
 			t.Errorf("%d after %v: %v, more: %v, %v; want %s, %v", c.most, c.after, names(got.Events), got.More, err, c.want, c.more)
 		}
@@ -136,7 +136,7 @@ func TestQueryIsBounded(t *testing.T) {
 		r.publish(fmt.Sprintf("orders/e%d", i), strings.Repeat("x", 1<<20))
 	}
 	for after, want := range map[*events.Position]string{nil: "[orders/e1 orders/e2 orders/e3 orders/e4]", {}: "[orders/e0 orders/e1 orders/e2 orders/e3]"} {
-		got, err := Look(r.ctx, r.store, "orders", after, 5)
+		got, err := ReadTopic(r.ctx, r.store, "orders", after, 5)
 		if err != nil || fmt.Sprint(names(got.Events)) != want || got.More != (after != nil) {
 			t.Errorf("after %v: %v, more: %v, %v; want %s", after, names(got.Events), got.More, err, want)
 		}

@@ -2,19 +2,21 @@ package eventlog
 
 import "time"
 
-// wakeInterval is the least time between two wake-ups of a node's Feeds. A lone event is not delayed, but those of a busy
-// node are handed out together, so that their webhooks share writes to etcd.
+// wakeInterval is the least time between two wake-ups of a node's Subscriptions. A lone event is not delayed, but those
+// of a busy node are handed out together, so that their webhooks share writes to etcd.
 const wakeInterval = 20 * time.Millisecond
 
-// wakeups holds the Feeds that have new events and were not woken yet. Its fields are guarded by the Log's mutex.
+// wakeups holds the Subscriptions that have new events and were not woken yet. Its fields are guarded by the Log's
+// mutex.
 type wakeups struct {
-	due         map[*Feed]struct{}
-	nextAt      time.Time // no Feed is woken before
-	isScheduled bool      // a timer will call wakeFeeds
+	due         map[*Subscription]struct{}
+	nextAt      time.Time // no Subscription is woken before
+	isScheduled bool      // a timer will call wakeSubscriptions
 }
 
-// wakeFeeds wakes the Feeds that are due: immediately, or wakeInterval after it last did. The caller holds l.mu.
-func (l *Log) wakeFeeds() {
+// wakeSubscriptions wakes the Subscriptions that are due: immediately, or wakeInterval after it last did. The caller
+// holds l.mu.
+func (l *Log) wakeSubscriptions() {
 	w := &l.wakeups
 	if len(w.due) == 0 || w.isScheduled {
 		return
@@ -25,12 +27,12 @@ func (l *Log) wakeFeeds() {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			w.isScheduled = false
-			l.wakeFeeds()
+			l.wakeSubscriptions()
 		})
 		return
 	}
-	for f := range w.due {
-		f.notify()
+	for sub := range w.due {
+		sub.notify()
 	}
-	w.due, w.nextAt = map[*Feed]struct{}{}, time.Now().Add(wakeInterval)
+	w.due, w.nextAt = map[*Subscription]struct{}{}, time.Now().Add(wakeInterval)
 }

@@ -11,15 +11,15 @@ import (
 	"github.com/drm-cluster/drm/events"
 )
 
-// Every Feed gets a lone event at once, and those that follow within wakeInterval together.
-func TestBusyLogWakesItsFeedsTogether(t *testing.T) {
+// Every Subscription gets a lone event at once, and those that follow within wakeInterval together.
+func TestBusyLogWakesItsSubscriptionsTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, began := Open(nil, Options{}), time.Now()
 		reads := make([][]string, 2)
 		for i := range reads {
-			f := l.Subscribe([]string{"orders"}, events.Position{})
+			sub := l.Subscribe([]string{"orders"}, events.Position{})
 			go func() {
-				for found, err := f.Next(t.Context(), 100); err == nil; found, err = f.Next(t.Context(), 100) {
+				for found, err := sub.Next(t.Context(), 100); err == nil; found, err = sub.Next(t.Context(), 100) {
 					reads[i] = append(reads[i], fmt.Sprint(len(found), " after ", time.Since(began)))
 				}
 			}()
@@ -33,7 +33,7 @@ func TestBusyLogWakesItsFeedsTogether(t *testing.T) {
 		synctest.Wait()
 		for _, got := range reads {
 			if want := []string{"1 after 0s", "3 after 20ms", "1 after 1.003s"}; !slices.Equal(got, want) {
-				t.Errorf("a Feed has read %q; want %q", got, want)
+				t.Errorf("a Subscription has read %q; want %q", got, want)
 			}
 		}
 	})

@@ -60,7 +60,7 @@ type Config struct {
 
 	// NewLeaseReporter returns a callback that reports lease deadlines to the supervisor, a separate one each time. It
 	// is nil if there is no supervisor.
-	NewLeaseReporter func(*slog.Logger) func(cluster.Guarded)
+	NewLeaseReporter func(*slog.Logger) func(cluster.LeaseReport)
 	// Observe receives every cluster event, and must not block.
 	Observe func(cluster.Event)
 }

@@ -24,7 +24,7 @@ type Env struct {
 	Node, Version string
 	Etcd          *lease.Store  // nil in memory
 	Topics        *eventlog.Log // nil in memory
-	Book          *state.Book
+	Batcher       *state.Batcher
 	Control       *control.Client
 	Metrics       *metrics.Metrics
 	Log           *slog.Logger
@@ -81,7 +81,7 @@ func (n *Node) Extend(build func(Env) Extension) {
 	}
 	etcd, access := n.cfg.Etcd, n.cfg.Access
 	extension := build(Env{
-		Node: n.ID(), Version: n.cfg.Self.Version, Etcd: n.etcd, Topics: n.topics, Book: n.book, Control: n.api, Metrics: n.metrics, Log: n.log,
+		Node: n.ID(), Version: n.cfg.Self.Version, Etcd: n.etcd, Topics: n.topics, Batcher: n.batcher, Control: n.api, Metrics: n.metrics, Log: n.log,
 		OwnFiles: []string{etcd.Cert, etcd.Key, access.RightsFile, access.CertFile, access.KeyFile},
 		Stats:    n.stats, Cluster: n.clusterInfo, APIs: n.listAPIs, Runners: func() map[string]cluster.Runner { return n.runners }, Publish: n.publishEvents,
 	})

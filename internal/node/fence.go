@@ -9,7 +9,7 @@ import (
 )
 
 // newLeaseReporter returns a callback that reports lease deadlines to the supervisor, or nil if there is no supervisor.
-func (n *Node) newLeaseReporter() func(cluster.Guarded) {
+func (n *Node) newLeaseReporter() func(cluster.LeaseReport) {
 	if n.cfg.NewLeaseReporter == nil {
 		return nil
 	}

@@ -110,7 +110,7 @@ func (n *Node) readTopic(ctx context.Context, topic string, after *events.Positi
 	if n.etcd == nil {
 		return eventlog.Excerpt{}, errors.New("reading a topic needs etcd; in drmtest, use Cluster.Events")
 	}
-	return n.topics.Look(ctx, topic, after, most)
+	return n.topics.ReadTopic(ctx, topic, after, most)
 }
 
 // probeStore returns an error unless the node is open and a linearizable read, which needs a quorum, succeeds in time.

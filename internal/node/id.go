@@ -71,7 +71,7 @@ func (n *Node) isIDInUse(ctx context.Context, id string) (bool, error) {
 		return false, fmt.Errorf("check whether the node ID is in use: %w", err)
 	}
 	var other cluster.Node
-	return !found[0].Deleted && json.Unmarshal(found[0].Value, &other) == nil && lease.Judge(other.Life) == cluster.Alive, nil
+	return !found[0].Deleted && json.Unmarshal(found[0].Value, &other) == nil && lease.Judge(other.Process) == cluster.Alive, nil
 }
 
 // hostName returns the host name, or an error if it is not a valid ID.

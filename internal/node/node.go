@@ -58,7 +58,7 @@ type Node struct {
 
 	log      *slog.Logger
 	logQueue logs.Queue // the handler behind log
-	outage   *logs.Outage
+	outage   *logs.OutageLogger
 	cpu      *limit.CPU // nil in memory
 	shortage *logs.Shortage
 	metrics  *metrics.Metrics
@@ -70,7 +70,7 @@ type Node struct {
 	etcd       *lease.Store                           // nil in memory
 	topics     *eventlog.Log                          // nil in memory
 	publisher  *eventlog.Publisher
-	book       *state.Book
+	batcher    *state.Batcher
 	control    *control.Client
 	api        *control.Client // for HTTP requests, which don't wait for etcd
 	reporter   *control.Reporter
@@ -151,7 +151,7 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 		n.cpu = limit.NewCPU(limit.CountLateGoroutines)
 	}
 	n.shortage = logs.NewShortage(n.log, n.cpu)
-	n.outage = logs.NewOutage(n.log, n.shortage)
+	n.outage = logs.NewOutageLogger(n.log, n.shortage)
 	n.metrics.Name(n.ID())
 	n.cfg.Access.Log = n.log
 	n.access, err = server.OpenAccess(n.cfg.Access)
@@ -162,7 +162,7 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 		n.access.DisableCalls()
 	}
 	n.locker, n.schedules = n.newLocker(), schedule.NewGroup(n.store, n.cfg.TTL)
-	n.book = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Restart: n.restartResource, Log: n.log})
+	n.batcher = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Restart: n.restartResource, Log: n.log})
 	operations := control.Config{Store: control.NewStore(n.store, n.clock), Kind: n.controlKind, Publish: n.publishEvents, TopicFull: n.topicFull}
 	if n.etcd != nil {
 		n.topics, n.publisher = eventlog.Open(n.etcd, eventlog.Options{Log: n.log, Memory: footprint.EventCacheSize()}), eventlog.NewPublisher(n.etcd)
@@ -238,7 +238,7 @@ func withOpenTimeout(ctx context.Context) (context.Context, context.CancelFunc) 
 func (n *Node) newLocker() *cluster.Locker {
 	return cluster.NewLocker(cluster.LockerConfig{
 		Node: n.ID(), Store: n.store, Clock: n.clock, TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, StopBudget: n.cfg.StopTimeout,
-		Exit: n.exitFenced, OutliveNaps: n.cfg.NewLeaseReporter == nil, NewGuard: n.newLeaseReporter,
+		Exit: n.exitFenced, SurvivesSuspension: n.cfg.NewLeaseReporter == nil, NewLeaseReporter: n.newLeaseReporter,
 		SleepUntil: n.sleepUntil, ReadPosition: n.store.ReadPosition,
 		Follow: func(ctx context.Context, below string, after int64, out chan<- cluster.Batch) error {
 			return n.store.FollowRange(ctx, lease.Range{Below: below, Few: true, After: after}, out)
@@ -265,8 +265,8 @@ func (n *Node) Control() *control.Client { return n.control }
 // Reporter returns the writer of the states that handlers report.
 func (n *Node) Reporter() *control.Reporter { return n.reporter }
 
-// Book returns the writer of resources' state.
-func (n *Node) Book() *state.Book { return n.book }
+// Batcher returns the writer of resources' state.
+func (n *Node) Batcher() *state.Batcher { return n.batcher }
 
 // Locker returns the node's locks.
 func (n *Node) Locker() *cluster.Locker { return n.locker }

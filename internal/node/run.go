@@ -62,11 +62,11 @@ func (n *Node) Run(ctx context.Context) error {
 
 // newLoop creates the node's event loop. The loop's events also go to the given observers.
 func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) {
-	life, checkLiveness := cluster.Life{}, lease.Judge
+	identity, checkLiveness := cluster.ProcessIdentity{}, lease.Judge
 	var err error
 	if n.cfg.Memory != nil {
 		checkLiveness = nil // all in-memory nodes share one process
-	} else if life, err = lease.Self(); err != nil {
+	} else if identity, err = lease.Self(); err != nil {
 		n.log.Warn("a crash of this process can't be proven to the next one", "err", err)
 	}
 	observers = slices.Concat(n.extension.Observers, []func(cluster.Event){n.observeForMetrics}, observers, []func(cluster.Event){n.history.Observe})
@@ -74,7 +74,7 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 		observers = append(observers, n.cfg.Observe)
 	}
 	self := n.cfg.Self
-	self.Life, self.Labels = life, map[string]string{}
+	self.Process, self.Labels = identity, map[string]string{}
 	maps.Copy(self.Labels, n.cfg.Self.Labels)
 	maps.Copy(self.Labels, n.extension.Labels)
 	n.singletons.addLabels(self.Labels)
@@ -86,9 +86,9 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 	return cluster.New(cluster.Config{
 		Self: self, Store: n.history.WrapStore(n.store), Runners: n.runners, Clock: n.clock, SleepUntil: n.sleepUntil,
 		TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, DrainTimeout: n.cfg.DrainTimeout, Abort: n.closed, Judge: checkLiveness,
-		StopBudget: n.cfg.StopTimeout, ClaimsPerLease: perLease, Guard: n.newLeaseReporter(), Exit: n.exitFenced, Begin: n.beginRun,
-		StopGrace:   n.cfg.StopGrace,
-		OutliveNaps: n.cfg.NewLeaseReporter == nil, // a supervisor kills a process that was paused for too long
+		StopBudget: n.cfg.StopTimeout, ClaimsPerLease: perLease, ReportLeases: n.newLeaseReporter(), Exit: n.exitFenced, Begin: n.beginRun,
+		StopGrace:          n.cfg.StopGrace,
+		SurvivesSuspension: n.cfg.NewLeaseReporter == nil, // a supervisor kills a process that was paused for too long
 		Observe: func(e cluster.Event) {
 			for _, observe := range observers {
 				observe(e)
@@ -107,7 +107,7 @@ func (n *Node) beginRun(c cluster.Claim) {
 
 // services returns the background tasks that run beside the loop.
 func (n *Node) services(pending *pendingLogger) []func(context.Context) error {
-	all := append(slices.Clone(n.extension.Services), pending.run, n.history.Run, n.book.Run, n.reporter.Run,
+	all := append(slices.Clone(n.extension.Services), pending.run, n.history.Run, n.batcher.Run, n.reporter.Run,
 		n.control.RunCache, n.singletons.createMissing)
 	if n.etcd != nil {
 		all = append(all, n.topics.Run, n.pollSpace, n.shortage.Run)

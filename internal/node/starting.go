@@ -17,17 +17,17 @@ func (n *Node) DeferStart(kind string) {
 }
 
 // TrackHealth returns a new Health, by which the node judges the current run of key in place of its reports. The kind
-// was passed to DeferStart. The handler of drm work calls it, because a drm.Resource doesn't show its Guard.
+// was passed to DeferStart. The handler of drm work calls it, because a drm.Resource doesn't show its Hooks.
 func (n *Node) TrackHealth(key cluster.Key) *stall.Health {
-	guard, _ := n.runners[key.Kind].(*deferredRunner).guards.Load(key.ID)
-	return guard.(*stall.Guard).TrackHealth()
+	hooks, _ := n.runners[key.Kind].(*deferredRunner).hooks.Load(key.ID)
+	return hooks.(*stall.Hooks).TrackHealth()
 }
 
 // deferredRunner is the runner of a kind that was passed to DeferStart.
 type deferredRunner struct {
 	cluster.Runner
-	node   *Node
-	guards sync.Map // the *stall.Guard of each run, by the ID of its resource
+	node  *Node
+	hooks sync.Map // the *stall.Hooks of each run, by the ID of its resource
 }
 
 // Opens implements cluster.Opener.
@@ -35,8 +35,8 @@ func (*deferredRunner) Opens(state string) bool { return state != control.StateS
 
 // Run implements cluster.Runner.
 func (r *deferredRunner) Run(ctx context.Context, c cluster.Claim) error {
-	r.guards.Store(c.Key.ID, c.Guard)
-	defer r.guards.CompareAndDelete(c.Key.ID, c.Guard)
+	r.hooks.Store(c.Key.ID, c.Hooks)
+	defer r.hooks.CompareAndDelete(c.Key.ID, c.Hooks)
 	starting, report := cluster.Condition{State: control.StateStarting}, c.Report
 	followsGap := c.Change == cluster.ChangeTakeover || c.Change == cluster.ChangeHandOff
 	if followsGap {

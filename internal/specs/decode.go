@@ -32,11 +32,11 @@ import (
 // An UnmarshalJSON method may call Decode itself; the positions in its error are translated to the whole spec. Such a
 // method leaves the checks to its caller.
 //
-// The checks validate what tags cannot, using Wrong, WrongIf and errors.Join. They run only if every field was decoded,
-// because they would otherwise report default values that the user did not write.
+// The checks validate what tags cannot, using Invalid, InvalidIf and errors.Join. They run only if every field was
+// decoded, because they would otherwise report default values that the user did not write.
 //
-// The error is a *Mistakes, in text order. It has either all decoding errors or all errors of the checks, up to 20 for
-// each object or list and 20 for the checks. If its Overlooked method returns true, into is completely decoded.
+// The error is an *Errors, in text order. It has either all decoding errors or all errors of the checks, up to 20 for
+// each object or list and 20 for the checks. If its IsTolerated method returns true, into is completely decoded.
 func Decode(spec []byte, into any, checks ...func() error) error {
 	if bytes.HasPrefix(spec, []byte(schemaProbe)) {
 		return &probeResult{reflect.ValueOf(into).Elem()}
@@ -46,7 +46,7 @@ func Decode(spec []byte, into any, checks ...func() error) error {
 	}
 	errs := flattenErrors(decodeSpec(spec, into))
 	if !slices.ContainsFunc(errs, isFatal) {
-		var found []*SpecError
+		var found []*Error
 		for _, check := range checks {
 			found = append(found, flattenErrors(check())...)
 		}
@@ -60,11 +60,11 @@ func Decode(spec []byte, into any, checks ...func() error) error {
 	if len(errs) == 0 {
 		return nil
 	}
-	slices.SortStableFunc(errs, func(a, b *SpecError) int { return cmp.Compare(a.offset, b.offset) })
+	slices.SortStableFunc(errs, func(a, b *Error) int { return cmp.Compare(a.offset, b.offset) })
 	for _, m := range errs {
 		m.setLineAndColumn(spec)
 	}
-	return &Mistakes{errs}
+	return &Errors{errs}
 }
 
 // maxSpecBytes is the most that etcd accepts by default, and so the size limit of a stored spec. drm writes a little less.

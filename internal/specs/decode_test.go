@@ -100,8 +100,8 @@ func TestDecodeErrorMessages(t *testing.T) {
 		"{\"keys\": {\"a\": {\"from_env\": \"DRM_X\"}}}": "keys.a.from_env names one of drm's own variables",
 	} {
 		err := Decode([]byte(spec), &sample{Mode: "fast", Timeout: 1e9, Count: 1, Size: 1})
-		var wrong *SpecError
-		if !errors.As(err, &wrong) || !strings.Contains(err.Error(), want) {
+		var invalid *Error
+		if !errors.As(err, &invalid) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s\n  error %v\n  want  %s", spec, err, want)
 		}
 	}
@@ -115,12 +115,12 @@ func TestDecodeStops(t *testing.T) {
 		text = fmt.Appendf(text, `"x%d": 1, `, i)
 	}
 	text = append(text, `"url": "a"}`...)
-	var wrong *Mistakes
-	check := func() error { return errors.Join(slices.Repeat([]error{Wrong("url", "is missing")}, 100_000)...) }
-	if err := Decode(text, &sample{}, check); !errors.As(err, &wrong) || len(wrong.All) != MaxErrors+1 {
+	var invalid *Errors
+	check := func() error { return errors.Join(slices.Repeat([]error{Invalid("url", "is missing")}, 100_000)...) }
+	if err := Decode(text, &sample{}, check); !errors.As(err, &invalid) || len(invalid.All) != MaxErrors+1 {
 		t.Errorf("%v", err)
 	}
-	if err := Decode([]byte("{}"), &sample{}, check); !errors.As(err, &wrong) || len(wrong.All) != MaxErrors {
+	if err := Decode([]byte("{}"), &sample{}, check); !errors.As(err, &invalid) || len(invalid.All) != MaxErrors {
 		t.Errorf("%v", err)
 	}
 }
@@ -143,7 +143,7 @@ func TestLocate(t *testing.T) {
 		"ur":            "line 1, column 2: ur is",
 		"":              "line 1, column 2: the spec is",
 	} {
-		err := Decode(spec, &sample{}, func() error { return Wrong(field, "is wrong") })
+		err := Decode(spec, &sample{}, func() error { return Invalid(field, "is wrong") })
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)
 		}
@@ -180,17 +180,17 @@ func TestSize(t *testing.T) {
 }
 
 // A spec with only tolerated errors is decoded completely, so that it can keep running.
-func TestOverlookedSpecsAreRead(t *testing.T) {
+func TestToleratedSpecsAreRead(t *testing.T) {
 	var s sample
 	spec := `{"url": "x ${A}", "key": "Bearer ${B}", "labels": {"c": "${C}"}}`
-	err := Decode([]byte(spec), &s, func() error { return Overlooked("url", "is odd") })
-	if key, _ := s.Key.Written(); !cluster.IsOverlooked(err) || s.URL != "x ${A}" || key != "Bearer ${B}" || s.Labels["c"] != "${C}" {
+	err := Decode([]byte(spec), &s, func() error { return Tolerated("url", "is odd") })
+	if key, _ := s.Key.Written(); !cluster.IsTolerated(err) || s.URL != "x ${A}" || key != "Bearer ${B}" || s.Labels["c"] != "${C}" {
 		t.Errorf("read as %+v, %v", s, err)
 	}
 	if encoded, _ := json.Marshal(err); strings.Count(string(encoded), "passed_before") != 3 {
 		t.Errorf("reported as %s", encoded)
 	}
-	if err := Decode([]byte(spec), &s, func() error { return Wrong("url", "is wrong") }); cluster.IsOverlooked(err) {
+	if err := Decode([]byte(spec), &s, func() error { return Invalid("url", "is wrong") }); cluster.IsTolerated(err) {
 		t.Errorf("one that is wrong besides is overlooked: %v", err)
 	}
 }

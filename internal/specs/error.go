@@ -12,8 +12,8 @@ import (
 	"github.com/drm-cluster/drm/internal/base/text"
 )
 
-// SpecError describes one problem in a spec and its position.
-type SpecError struct {
+// Error describes one problem in a spec and its position.
+type Error struct {
 	Line    int    `json:"line,omitempty"`   // 1-based; 0 if unknown
 	Column  int    `json:"column,omitempty"` // 1-based, in characters
 	Field   string `json:"field,omitempty"`  // such as ping.interval or subscribe[2]; empty for the spec as a whole
@@ -26,44 +26,44 @@ type SpecError struct {
 }
 
 // Error returns the position, if known, the field and the problem.
-func (e *SpecError) Error() string {
+func (e *Error) Error() string {
 	if e.Line == 0 {
-		return "read spec: " + e.Says()
+		return "read spec: " + e.Summary()
 	}
-	return fmt.Sprintf("read spec: line %d, column %d: %s", e.Line, e.Column, e.Says())
+	return fmt.Sprintf("read spec: line %d, column %d: %s", e.Line, e.Column, e.Summary())
 }
 
-// Says returns the field and the problem without the position. It escapes control characters and masks anything that
+// Summary returns the field and the problem without the position. It escapes control characters and masks anything that
 // looks like a secret, because a problem often quotes the input.
-func (e *SpecError) Says() string {
+func (e *Error) Summary() string {
 	return text.EscapeControls(mask.Text(cmp.Or(e.Field, "the spec") + " " + e.Problem))
 }
 
-// Mistakes is the error that Decode returns. It lists, in text order, all decoding errors or, if the spec could be
+// Errors is the error that Decode returns. It lists, in text order, all decoding errors or, if the spec could be
 // decoded, all errors that the checks found.
-type Mistakes struct{ All []*SpecError }
+type Errors struct{ All []*Error }
 
 // Error returns one line for logs, tables and the resource's status. The number of errors comes before the first error,
 // because such lines may be truncated.
-func (m *Mistakes) Error() string {
-	if len(m.All) == 1 {
-		return m.All[0].Error()
+func (e *Errors) Error() string {
+	if len(e.All) == 1 {
+		return e.All[0].Error()
 	}
-	return fmt.Sprintf("%d errors (drm validate shows all); %v", len(m.All), m.All[0])
+	return fmt.Sprintf("%d errors (drm validate shows all); %v", len(e.All), e.All[0])
 }
 
-// Unwrap returns all errors, so that errors.As finds the first *SpecError.
-func (m *Mistakes) Unwrap() []error {
-	all := make([]error, len(m.All))
-	for i, one := range m.All {
+// Unwrap returns all errors, so that errors.As finds the first *Error.
+func (e *Errors) Unwrap() []error {
+	all := make([]error, len(e.All))
+	for i, one := range e.All {
 		all[i] = one
 	}
 	return all
 }
 
-// flattenErrors returns every *SpecError in err. Any other error is converted to one about the whole spec.
-func flattenErrors(err error) (all []*SpecError) {
-	var one *SpecError
+// flattenErrors returns every *Error in err. Any other error is converted to one about the whole spec.
+func flattenErrors(err error) (all []*Error) {
+	var one *Error
 	several, joined := err.(interface{ Unwrap() []error }) // errors.As would find only the first
 	switch {
 	case err == nil:
@@ -74,35 +74,35 @@ func flattenErrors(err error) (all []*SpecError) {
 	case errors.As(err, &one):
 		all = append(all, one)
 	default:
-		all = append(all, &SpecError{Problem: "is invalid: " + err.Error()})
+		all = append(all, &Error{Problem: "is invalid: " + err.Error()})
 	}
 	return all
 }
 
-// Wrong returns a *SpecError for use in a check, for example of two fields that conflict. Decode adds the position of
+// Invalid returns an *Error for use in a check, for example of two fields that conflict. Decode adds the position of
 // the field or, if the field is missing, of its parent.
-func Wrong(field, problem string) error { return errorAt(0, field, problem) }
+func Invalid(field, problem string) error { return errorAt(0, field, problem) }
 
-// WrongIf returns Wrong(field, problem) if cond is true, and nil otherwise.
-func WrongIf(cond bool, field, problem string) error {
+// InvalidIf returns Invalid(field, problem) if cond is true, and nil otherwise.
+func InvalidIf(cond bool, field, problem string) error {
 	if !cond {
 		return nil
 	}
-	return Wrong(field, problem)
+	return Invalid(field, problem)
 }
 
 // Within prefixes the field paths of the spec errors in err with field, their parent.
 func Within(field string, err error) error { return rebaseErrors(err, 0, field) }
 
 // setLineAndColumn computes e.Line and e.Column from e.offset.
-func (e *SpecError) setLineAndColumn(spec []byte) {
+func (e *Error) setLineAndColumn(spec []byte) {
 	before := spec[:min(e.offset, len(spec))]
 	e.Line = 1 + bytes.Count(before, []byte("\n"))
 	e.Column = 1 + utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:])
 }
 
 // setOffset sets e.offset to the position of e.Field in spec or, if the field is missing, of its nearest ancestor.
-func (e *SpecError) setOffset(spec []byte) {
+func (e *Error) setOffset(spec []byte) {
 	whole := bytes.TrimLeft(spec, " \t\r\n")
 	start := len(spec) - len(whole)
 	e.offset = cmp.Or(findOffset(whole, start, "", e.Field), start)
@@ -137,9 +137,9 @@ func findOffset(raw []byte, at int, path, field string) (found int) {
 	return found
 }
 
-// errorAt returns a *SpecError for the field at path, located at byte offset at.
+// errorAt returns an *Error for the field at path, located at byte offset at.
 func errorAt(at int, path, problem string) error {
-	return &SpecError{offset: at, Field: path, Problem: problem}
+	return &Error{offset: at, Field: path, Problem: problem}
 }
 
 // rebaseErrors translates the offsets and field paths in err, which are relative to a nested value, to the whole spec.
@@ -147,7 +147,7 @@ func errorAt(at int, path, problem string) error {
 func rebaseErrors(err error, at int, path string) error {
 	var moved []error
 	for _, m := range flattenErrors(err) {
-		moved = append(moved, &SpecError{offset: at + m.offset, Field: joinPath(path, m.Field), Problem: m.Problem, PassedBefore: m.PassedBefore})
+		moved = append(moved, &Error{offset: at + m.offset, Field: joinPath(path, m.Field), Problem: m.Problem, PassedBefore: m.PassedBefore})
 	}
 	return errors.Join(moved...)
 }

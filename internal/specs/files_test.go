@@ -52,7 +52,7 @@ func TestSpecsGetNoneOfTheNodesFiles(t *testing.T) {
 	own := filepath.Join(dir, "etc", "drm.env")
 	writeFile(t, own, "DRM_PASSWORD=hush")
 	writeFile(t, filepath.Join(dir, "token"), "feed")
-	KeepFiles("", own)
+	ProtectFiles("", own)
 	at := func(name string) string { return filepath.Join(dir, name) }
 	working, err := os.Getwd()
 	must(t, err,

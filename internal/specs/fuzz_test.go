@@ -23,14 +23,14 @@ func FuzzDecode(f *testing.F) {
 			}
 			return
 		}
-		var wrong *Mistakes
-		if !errors.As(err, &wrong) {
+		var invalid *Errors
+		if !errors.As(err, &invalid) {
 			t.Fatalf("error without a place: %v", err)
 		}
 		lines := strings.Split(string(clean), "\n")
-		for _, m := range wrong.All {
-			if m.Line < 1 || m.Line > len(lines) || m.Column < 1 || m.Column > len(lines[m.Line-1])+1 || text.EscapeControls(m.Says()) != m.Says() {
-				t.Errorf("%q: line %d, column %d is no place in it, or %q can't be shown", spec, m.Line, m.Column, m.Says())
+		for _, m := range invalid.All {
+			if m.Line < 1 || m.Line > len(lines) || m.Column < 1 || m.Column > len(lines[m.Line-1])+1 || text.EscapeControls(m.Summary()) != m.Summary() {
+				t.Errorf("%q: line %d, column %d is no place in it, or %q can't be shown", spec, m.Line, m.Column, m.Summary())
 			}
 		}
 	})

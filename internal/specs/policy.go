@@ -22,9 +22,9 @@ type readPolicy struct {
 	variables []string // patterns of path.Match
 }
 
-// KeepFiles protects files of this process, such as its client key for the store. No spec can read them under any name.
-// Files from earlier calls stay protected.
-func KeepFiles(paths ...string) {
+// ProtectFiles protects files of this process, such as its client key for the store. No spec can read them under any
+// name. Files from earlier calls stay protected.
+func ProtectFiles(paths ...string) {
 	policy.mu.Lock()
 	defer policy.mu.Unlock()
 	for _, path := range paths {
@@ -95,7 +95,7 @@ func (p *readPolicy) checkDir(file, resolved string) error {
 	return fmt.Errorf("specs may not read %s on this node; add %s to --secret-dir (in Go, SecretDirs)", shown, dir)
 }
 
-// isProtected reports whether a file is one of those of KeepFiles.
+// isProtected reports whether a file is one of those of ProtectFiles.
 func (p *readPolicy) isProtected(file os.FileInfo) bool {
 	p.mu.RLock()
 	defer p.mu.RUnlock()

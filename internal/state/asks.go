@@ -27,22 +27,22 @@ type Ask struct {
 	Rev   int64
 }
 
-// askRegistry holds the pending operator requests of all resources, and the Pages to notify of them.
+// askRegistry holds the pending operator requests of all resources, and the RunStates to notify of them.
 type askRegistry struct {
 	mu        sync.Mutex
 	pending   map[cluster.Key]map[string]Ask
-	runStates map[cluster.Key]*Page
+	runStates map[cluster.Key]*RunState
 }
 
 func newAskRegistry() askRegistry {
-	return askRegistry{pending: map[cluster.Key]map[string]Ask{}, runStates: map[cluster.Key]*Page{}}
+	return askRegistry{pending: map[cluster.Key]map[string]Ask{}, runStates: map[cluster.Key]*RunState{}}
 }
 
 // askRoot is the prefix of the keys of operator requests.
 const askRoot = "asks/"
 
 // followAsks watches the operator requests in the store and keeps b.asks up to date, until ctx ends.
-func (b *Book) followAsks(ctx context.Context) {
+func (b *Batcher) followAsks(ctx context.Context) {
 	batches := make(chan cluster.Batch)
 	var following sync.WaitGroup
 	defer following.Wait()
@@ -78,7 +78,7 @@ func (b *Book) followAsks(ctx context.Context) {
 }
 
 // dispatchRestarts passes restart requests to Options.Restart, and returns the other records.
-func (b *Book) dispatchRestarts(ctx context.Context, records []cluster.Record) (others []cluster.Record) {
+func (b *Batcher) dispatchRestarts(ctx context.Context, records []cluster.Record) (others []cluster.Record) {
 	for _, r := range records {
 		var ask struct {
 			Do string `json:"do"`
@@ -101,7 +101,7 @@ func parseAskPath(path string) (key cluster.Key, name string, ok bool) {
 }
 
 // applyAskRecord applies a record to pending and returns the key of its resource. ok is true if a request was added or
-// changed, so that the resource's Page must be woken.
+// changed, so that the resource's RunState must be woken.
 func applyAskRecord(pending map[cluster.Key]map[string]Ask, r cluster.Record) (k cluster.Key, ok bool) {
 	k, name, ok := parseAskPath(r.Path)
 	if !ok {
@@ -121,7 +121,7 @@ func applyAskRecord(pending map[cluster.Key]map[string]Ask, r cluster.Record) (k
 	return k, true
 }
 
-// apply applies watch events, and wakes the Pages that have new requests.
+// apply applies watch events, and wakes the RunStates that have new requests.
 func (a *askRegistry) apply(records []cluster.Record) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -132,7 +132,7 @@ func (a *askRegistry) apply(records []cluster.Record) {
 	}
 }
 
-// replace replaces all pending requests with those of a listing, and wakes their Pages.
+// replace replaces all pending requests with those of a listing, and wakes their RunStates.
 func (a *askRegistry) replace(listed map[cluster.Key]map[string]Ask) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -142,38 +142,38 @@ func (a *askRegistry) replace(listed map[cluster.Key]map[string]Ask) {
 	}
 }
 
-// wakeRun signals the Page of the resource k, if there is one. The caller must hold a.mu.
+// wakeRun signals the RunState of the resource k, if there is one. The caller must hold a.mu.
 func (a *askRegistry) wakeRun(k cluster.Key) {
-	if p := a.runStates[k]; p != nil {
+	if rs := a.runStates[k]; rs != nil {
 		select {
-		case p.asked <- struct{}{}:
+		case rs.asked <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// Asked subscribes to operator requests. The returned channel receives a value when Pending may have a new one.
-func (p *Page) Asked() <-chan struct{} {
-	a := &p.book.asks
+// WatchAsks subscribes to operator requests. The returned channel receives a value when Pending may have a new one.
+func (s *RunState) WatchAsks() <-chan struct{} {
+	a := &s.batcher.asks
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.runStates[p.key] = p
-	if len(a.pending[p.key]) > 0 {
-		a.wakeRun(p.key)
+	a.runStates[s.key] = s
+	if len(a.pending[s.key]) > 0 {
+		a.wakeRun(s.key)
 	}
-	return p.asked
+	return s.asked
 }
 
 // Pending returns the operator requests for this resource, oldest first. A request may still be listed briefly after
-// Answer.
-func (p *Page) Pending() []Ask {
-	a := &p.book.asks
+// CompleteAsk.
+func (s *RunState) Pending() []Ask {
+	a := &s.batcher.asks
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(a.pending[p.key]) == 0 { // each poll asks twice
+	if len(a.pending[s.key]) == 0 { // each poll asks twice
 		return nil
 	}
-	return slices.SortedFunc(maps.Values(a.pending[p.key]), func(x, y Ask) int {
+	return slices.SortedFunc(maps.Values(a.pending[s.key]), func(x, y Ask) int {
 		return cmp.Or(cmp.Compare(x.Rev, y.Rev), cmp.Compare(x.Name, y.Name))
 	})
 }
@@ -182,34 +182,35 @@ func (p *Page) Pending() []Ask {
 const takenName = "taken"
 
 // Take announces that the run is about to execute ask. It returns false if ask was withdrawn or the claim is lost.
-// Pending may lag behind a withdrawal, so a run must not execute a request of Request that it hasn't taken. Take can be
-// called again after any error.
-func (p *Page) Take(ctx context.Context, ask Ask) (bool, error) {
-	answer, err := p.book.store.Commit(ctx, []cluster.Op{{
-		If: []cluster.Guard{p.claim, {Path: cluster.AskPath(p.key, ask.Name), Rev: ask.Rev}}, Path: cluster.StatePath(p.key, takenName),
+// Pending may lag behind a withdrawal, so a run must not execute a request of SubmitAsk that it hasn't taken. Take can
+// be called again after any error.
+func (s *RunState) Take(ctx context.Context, ask Ask) (bool, error) {
+	answer, err := s.batcher.store.Commit(ctx, []cluster.Op{{
+		If: []cluster.Guard{s.claim, {Path: cluster.AskPath(s.key, ask.Name), Rev: ask.Rev}}, Path: cluster.StatePath(s.key, takenName),
 	}})
 	if err != nil {
-		return false, fmt.Errorf("take a request to %s: %w", p.key, err)
+		return false, fmt.Errorf("take a request to %s: %w", s.key, err)
 	}
 	return answer.Results[0].Done, nil
 }
 
-// Answer is like Write, but also deletes ask in the same transaction, which signals its completion to the operator.
-func (p *Page) Answer(ctx context.Context, ask Ask, changes ...Change) error {
-	return p.write(ctx, &ask, changes, false)
+// CompleteAsk is like Write, but also deletes ask in the same transaction, which signals its completion to the
+// operator.
+func (s *RunState) CompleteAsk(ctx context.Context, ask Ask, changes ...Change) error {
+	return s.write(ctx, &ask, changes, false)
 }
 
-// Close cancels the subscription that Asked has made.
-func (p *Page) Close() {
-	a := &p.book.asks
+// Close cancels the subscription that WatchAsks has made.
+func (s *RunState) Close() {
+	a := &s.batcher.asks
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.runStates[p.key] == p {
-		delete(a.runStates, p.key)
+	if a.runStates[s.key] == s {
+		delete(a.runStates, s.key)
 	}
 }
 
-// The errors of Request that callers test for.
+// The errors of SubmitAsk that callers test for.
 var (
 	// ErrUnanswered means that no holder took a request in time. It was withdrawn, so it will not be executed.
 	ErrUnanswered = errors.New("timed out and was withdrawn")
@@ -219,16 +220,16 @@ var (
 	ErrOutdated = errors.New("the resource's state has changed meanwhile")
 )
 
-// Request sends an operator request to the holder of a resource if the guards hold, and returns once the holder has
+// SubmitAsk sends an operator request to the holder of a resource if the guards hold, and returns once the holder has
 // executed it. It returns the revision of the request, under which kinds store their results. If ctx ends first,
-// Request deletes the request and returns ErrUnanswered or ErrUnconfirmed, naming the holder if there is one.
-func Request(ctx context.Context, store *lease.Store, k cluster.Key, request any, guards ...cluster.Guard) (rev int64, err error) {
-	return RequestWithin(ctx, math.MaxInt64, store, k, request, guards...)
+// SubmitAsk deletes the request and returns ErrUnanswered or ErrUnconfirmed, naming the holder if there is one.
+func SubmitAsk(ctx context.Context, store *lease.Store, k cluster.Key, request any, guards ...cluster.Guard) (rev int64, err error) {
+	return SubmitAskWithin(ctx, math.MaxInt64, store, k, request, guards...)
 }
 
-// RequestWithin is like Request, but also gives up after a period of timeout in which the holder has made no progress.
-// Progress is to take the request, and from then on to write the resource's state.
-func RequestWithin(
+// SubmitAskWithin is like SubmitAsk, but also gives up after a period of timeout in which the holder has made no
+// progress. Progress is to take the request, and from then on to write the resource's state.
+func SubmitAskWithin(
 	ctx context.Context, timeout time.Duration, store *lease.Store, k cluster.Key, request any, guards ...cluster.Guard,
 ) (rev int64, err error) {
 	value, err := json.Marshal(request)
@@ -342,10 +343,10 @@ type outbox struct {
 }
 
 // AskNextHolder queues a request (an Ask) for the resource's next holder. The request needs no claim, so a run that has
-// lost its claim can still pass on what it knows. The Book retries until etcd stores the request or Run ends; it may
-// arrive twice. AskNextHolder doesn't block. Call it at most once for each Page.
-func (p *Page) AskNextHolder(value []byte) {
-	p.book.outbox.add(cluster.Op{Path: cluster.AskPath(p.key, fmt.Sprintf("epoch-%d", p.claim.Rev)), Value: value})
+// lost its claim can still pass on what it knows. The Batcher retries until etcd stores the request or Run ends; it may
+// arrive twice. AskNextHolder doesn't block. Call it at most once for each RunState.
+func (s *RunState) AskNextHolder(value []byte) {
+	s.batcher.outbox.add(cluster.Op{Path: cluster.AskPath(s.key, fmt.Sprintf("epoch-%d", s.claim.Rev)), Value: value})
 }
 
 // add queues op and wakes sendOutbox.
@@ -402,7 +403,7 @@ func (o *outbox) postponePath(path string) {
 
 // sendOutbox commits the queued ops until ctx ends. etcd refuses a request as a whole, so after a refusal the ops take
 // turns, one in each request, until the queue is empty.
-func (b *Book) sendOutbox(ctx context.Context) {
+func (b *Batcher) sendOutbox(ctx context.Context) {
 	o := &b.outbox
 	singly := false
 	for ctx.Err() == nil {

@@ -16,14 +16,14 @@ func TestHolderExecutesOperatorRequests(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
 	c := claim(t, s, "a")
 	commit(t, s, cluster.Op{Path: cluster.AskPath(c.Key, "before"), Value: []byte(`{"do":"before"}`)})
-	p := runBook(t, s, Options{}).Page(c)
-	defer p.Close()
+	rs := runBatcher(t, s, Options{}).Open(c)
+	defer rs.Close()
 	answers := map[string]bool{}
 	for _, want := range []string{`{"do":"before"}`, `{"do":"drop"}`, `{"do":"drop"}`} {
 		answered := make(chan error, 1)
 		if strings.Contains(want, "drop") {
 			go func() {
-				_, err := Request(testContext(t), s, c.Key, map[string]string{"do": "drop"})
+				_, err := SubmitAsk(testContext(t), s, c.Key, map[string]string{"do": "drop"})
 				answered <- err
 			}()
 		} else {
@@ -32,9 +32,9 @@ func TestHolderExecutesOperatorRequests(t *testing.T) {
 		var pending []Ask
 		for late := testContext(t); len(pending) == 0; {
 			select {
-			case <-p.Asked():
+			case <-rs.WatchAsks():
 				// A completed request may still be listed briefly.
-				pending = slices.DeleteFunc(p.Pending(), func(a Ask) bool { return answers[a.Name] })
+				pending = slices.DeleteFunc(rs.Pending(), func(a Ask) bool { return answers[a.Name] })
 			case <-late.Done():
 				t.Fatalf("not notified of %s", want)
 			}
@@ -42,7 +42,7 @@ func TestHolderExecutesOperatorRequests(t *testing.T) {
 		if len(pending) != 1 || string(pending[0].Value) != want {
 			t.Fatalf("asked %+v; want %s", pending, want)
 		}
-		if err := p.Answer(testContext(t), pending[0], put("done", want)); err != nil {
+		if err := rs.CompleteAsk(testContext(t), pending[0], put("done", want)); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-answered; err != nil {
@@ -63,9 +63,9 @@ func TestRewrittenRequestIsKept(t *testing.T) {
 	path := cluster.AskPath(c.Key, "x")
 	ask := Ask{Name: "x", Rev: commit(t, s, cluster.Op{Path: path}).Rev}
 	commit(t, s, cluster.Op{Path: path, Value: []byte("again")})
-	p := runBook(t, s, Options{}).Page(c)
+	rs := runBatcher(t, s, Options{}).Open(c)
 	for _, changes := range [][]Change{nil, {put("done", "…")}} {
-		if err := p.Answer(testContext(t), ask, changes...); err != nil {
+		if err := rs.CompleteAsk(testContext(t), ask, changes...); err != nil {
 			t.Errorf("answer with %d changes: %v", len(changes), err)
 		}
 	}
@@ -83,7 +83,7 @@ func TestUnhandledRequestIsWithdrawn(t *testing.T) {
 		key      cluster.Key
 		wantText string
 	}{{c.Key, "node a holds it"}, {cluster.Key{Kind: "webhook", ID: "free"}, "no node holds it"}} {
-		_, err := Request(etcdtest.ContextUntilPut(t, etcd.Endpoints(), "/drm/"+askRoot), s, want.key, "…")
+		_, err := SubmitAsk(etcdtest.ContextUntilPut(t, etcd.Endpoints(), "/drm/"+askRoot), s, want.key, "…")
 		if !errors.Is(err, ErrUnanswered) || !strings.Contains(err.Error(), want.wantText) {
 			t.Errorf("%s: %v; want that it was taken back, and that %s", want.key, err, want.wantText)
 		}

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// maxInFlight is the maximum number of concurrent requests of a Book. It is above one so that a slow request
+	// maxInFlight is the maximum number of concurrent requests of a Batcher. It is above one so that a slow request
 	// doesn't block all writes.
 	maxInFlight = 4
 	// slowRequest is the duration of a request after which one fewer is kept in flight. etcd applies writes in order,
@@ -37,15 +37,15 @@ type rank int
 
 const (
 	rankTokens  rank = iota // a token record, whose refresh token can't be fetched again
-	rankProbe               // see Page.ProbeTokens; behind the records, so that no more are spent than can be stored
+	rankProbe               // see RunState.ProbeTokens; behind the records, so that no more are spent than can be stored
 	rankRegular             // everything else
-	rankLazy                // a write that may wait for shareInterval; see Page.WriteLazily
+	rankLazy                // a write that may wait for shareInterval; see RunState.WriteLazily
 	numRanks
 )
 
-// batcher groups queued writes into requests. Only the goroutine of Run accesses its fields.
-type batcher struct {
-	b            *Book
+// writeQueue groups queued writes into requests. Only the goroutine of Run accesses its fields.
+type writeQueue struct {
+	b            *Batcher
 	queues       [numRanks][]*pendingWrite
 	ops, lazyOps int // the number of queued ops, and those among them of rankLazy
 	waitingSince time.Time
@@ -58,95 +58,95 @@ type batcher struct {
 }
 
 // run receives writes and sends them in batches until ctx ends.
-func (d *batcher) run(ctx context.Context) {
-	defer d.close()
+func (q *writeQueue) run(ctx context.Context) {
+	defer q.close()
 	for {
 		select {
-		case w := <-d.b.writes:
-			d.add(w)
-		case took := <-d.done:
-			d.inFlight--
+		case w := <-q.b.writes:
+			q.add(w)
+		case took := <-q.done:
+			q.inFlight--
 			if took > slowRequest {
-				d.withheld = min(d.withheld+1, maxInFlight-1)
+				q.withheld = min(q.withheld+1, maxInFlight-1)
 			} else {
-				d.withheld = max(d.withheld-1, 0)
+				q.withheld = max(q.withheld-1, 0)
 			}
-		case <-d.timer.C:
+		case <-q.timer.C:
 		case <-ctx.Done():
 			return
 		}
-		for d.ops > 0 && d.inFlight+d.withheld < maxInFlight {
-			if delay := d.findDelay(); delay > 0 {
-				d.timer.Reset(delay)
+		for q.ops > 0 && q.inFlight+q.withheld < maxInFlight {
+			if delay := q.findDelay(); delay > 0 {
+				q.timer.Reset(delay)
 				break
 			}
-			d.sendBatch(ctx)
+			q.sendBatch(ctx)
 		}
 	}
 }
 
 // close waits for the requests in flight, and fails the queued writes with ErrClosed.
-func (d *batcher) close() {
-	d.sending.Wait()
-	for _, w := range slices.Concat(d.queues[:]...) {
+func (q *writeQueue) close() {
+	q.sending.Wait()
+	for _, w := range slices.Concat(q.queues[:]...) {
 		w.result <- w.failure(ErrClosed)
 	}
 }
 
 // add queues w.
-func (d *batcher) add(w *pendingWrite) {
-	if d.ops == 0 {
-		d.waitingSince = time.Now()
+func (q *writeQueue) add(w *pendingWrite) {
+	if q.ops == 0 {
+		q.waitingSince = time.Now()
 	}
-	d.queues[w.rank] = append(d.queues[w.rank], w)
-	d.countOps(w, 1)
+	q.queues[w.rank] = append(q.queues[w.rank], w)
+	q.countOps(w, 1)
 }
 
 // countOps adds the ops of w to the counts, or subtracts them if sign is -1.
-func (d *batcher) countOps(w *pendingWrite, sign int) {
-	d.ops += sign * len(w.ops)
+func (q *writeQueue) countOps(w *pendingWrite, sign int) {
+	q.ops += sign * len(w.ops)
 	if w.rank == rankLazy {
-		d.lazyOps += sign * len(w.ops)
+		q.lazyOps += sign * len(w.ops)
 	}
 }
 
 // findDelay returns how long the queued writes wait for others. They don't if they fill a request, or if no request is
 // in flight and they are not all lazy.
-func (d *batcher) findDelay() time.Duration {
+func (q *writeQueue) findDelay() time.Duration {
 	switch {
-	case d.ops >= maxOps:
+	case q.ops >= maxOps:
 		return 0
-	case d.ops == d.lazyOps:
-		return shareInterval - time.Since(d.sentAt)
-	case d.inFlight == 0:
+	case q.ops == q.lazyOps:
+		return shareInterval - time.Since(q.sentAt)
+	case q.inFlight == 0:
 		return 0
 	}
-	return batchDelay - time.Since(d.waitingSince)
+	return batchDelay - time.Since(q.waitingSince)
 }
 
 // sendBatch dequeues the writes that fit into one request, and commits them in a new goroutine.
-func (d *batcher) sendBatch(ctx context.Context) {
+func (q *writeQueue) sendBatch(ctx context.Context) {
 	var group []*pendingWrite
-	for r, queue := range d.queues {
+	for r, queue := range q.queues {
 		n := min(len(queue), maxOps-len(group))
-		if rank(r) == rankProbe && len(d.queues[rankRegular])+len(d.queues[rankLazy]) > 0 {
+		if rank(r) == rankProbe && len(q.queues[rankRegular])+len(q.queues[rankLazy]) > 0 {
 			n = min(n, maxProbes)
 		}
 		group = append(group, queue[:n]...)
 	}
 	group = group[:countFitting(group)]
 	for _, w := range group {
-		d.queues[w.rank][0] = nil
-		d.queues[w.rank] = d.queues[w.rank][1:]
-		d.countOps(w, -1)
+		q.queues[w.rank][0] = nil
+		q.queues[w.rank] = q.queues[w.rank][1:]
+		q.countOps(w, -1)
 	}
-	d.sentAt = time.Now()
-	d.waitingSince = d.sentAt
-	d.inFlight++
-	d.sending.Go(func() {
+	q.sentAt = time.Now()
+	q.waitingSince = q.sentAt
+	q.inFlight++
+	q.sending.Go(func() {
 		began := time.Now()
-		d.b.commitWithRetries(ctx, group)
-		d.done <- time.Since(began)
+		q.b.commitWithRetries(ctx, group)
+		q.done <- time.Since(began)
 	})
 }
 

@@ -46,22 +46,22 @@ func (*slowStore) FollowRange(ctx context.Context, _ lease.Range, _ chan<- clust
 	return ctx.Err()
 }
 
-// startSlowBook runs a Book on a slowStore, and returns a function that opens the Page of a new resource.
-func startSlowBook(t *testing.T, latency time.Duration) (*slowStore, func(id string) *Page) {
+// startSlowBatcher runs a Batcher on a slowStore, and returns a function that opens the RunState of a new resource.
+func startSlowBatcher(t *testing.T, latency time.Duration) (*slowStore, func(id string) *RunState) {
 	memory := clustertest.NewMemory(1)
 	s := &slowStore{client: memory.Client("a"), latency: latency}
 	b := New(s, Options{})
 	go func() { _ = b.Run(t.Context()) }()
-	return s, func(id string) *Page {
+	return s, func(id string) *RunState {
 		key := cluster.Key{Kind: "websocket", ID: id}
-		return b.Page(cluster.Claim{Key: key, Epoch: memory.Put(cluster.ClaimPath(key), "{}")})
+		return b.Open(cluster.Claim{Key: key, Epoch: memory.Put(cluster.ClaimPath(key), "{}")})
 	}
 }
 
 // Behind a backlog of 20 s, a probe and a token record wait only for the requests in flight.
 func TestTokensGoFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, openRunState := startSlowBook(t, time.Second)
+		_, openRunState := startSlowBatcher(t, time.Second)
 		var backlog sync.WaitGroup
 		for i := range 20 * maxInFlight * maxOps {
 			backlog.Go(func() { _ = openRunState(fmt.Sprint(i)).Write(t.Context(), put("cursor", "1")) })
@@ -77,13 +77,13 @@ func TestTokensGoFirst(t *testing.T) {
 
 // Probes share requests, and so do lazy writes that come one by one. None of them waits for long.
 func TestWritesShareRequests(t *testing.T) {
-	for name, write := range map[string]func(context.Context, *Page) error{
-		"probe": func(ctx context.Context, p *Page) error { return p.ProbeTokens(ctx) },
-		"lazy":  func(ctx context.Context, p *Page) error { return p.WriteLazily(ctx, put("cursor", "1")) },
+	for name, write := range map[string]func(context.Context, *RunState) error{
+		"probe": func(ctx context.Context, rs *RunState) error { return rs.ProbeTokens(ctx) },
+		"lazy":  func(ctx context.Context, rs *RunState) error { return rs.WriteLazily(ctx, put("cursor", "1")) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			const writes = 200
-			s, openRunState := startSlowBook(t, time.Millisecond)
+			s, openRunState := startSlowBatcher(t, time.Millisecond)
 			var all sync.WaitGroup
 			for i := range writes {
 				all.Go(func() {
@@ -106,7 +106,7 @@ func TestWritesShareRequests(t *testing.T) {
 // A slow store gets one request at a time, and all tokens are stored nevertheless.
 func TestASlowStoreGetsOneRequestAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, openRunState := startSlowBook(t, time.Second)
+		s, openRunState := startSlowBatcher(t, time.Second)
 		var logins sync.WaitGroup
 		defer logins.Wait()
 		for i := range 50 * maxOps {
@@ -129,7 +129,7 @@ func TestASlowStoreGetsOneRequestAtATime(t *testing.T) {
 // A cursor shares the next request with the probes, although they could fill it.
 func TestProbesLeaveRoomForOtherWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, openRunState := startSlowBook(t, time.Second)
+		s, openRunState := startSlowBatcher(t, time.Second)
 		var others sync.WaitGroup
 		defer others.Wait()
 		for i := range maxInFlight {

@@ -15,15 +15,15 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Options holds the callbacks and the logger of a Book. All fields are optional.
+// Options holds the callbacks and the logger of a Batcher. All fields are optional.
 type Options struct {
 	// Wrote is called after every write with its outcome, one of Results, and its duration including queueing. It must
 	// not block.
 	Wrote func(result string, took time.Duration)
-	// Opened is called for each new Page, before it stores anything. It must not block.
+	// Opened is called for each new RunState, before it stores anything. It must not block.
 	Opened func()
-	// Restart receives each operator request {"do":"restart"} and its revision, possibly more than once. No Page sees
-	// these requests.
+	// Restart receives each operator request {"do":"restart"} and its revision, possibly more than once. No RunState
+	// sees these requests.
 	Restart func(ctx context.Context, key cluster.Key, rev int64)
 	Log     *slog.Logger // default: none
 }
@@ -34,7 +34,7 @@ const Fenced = "fenced"
 // Results returns the possible outcomes of a write, as passed to Options.Wrote.
 func Results() []string { return []string{"done", Fenced, "refused", "unknown"} }
 
-// Store is the part of the store that a Book uses. *lease.Store and drmtest's in-memory store implement it.
+// Store is the part of the store that a Batcher uses. *lease.Store and drmtest's in-memory store implement it.
 type Store interface {
 	Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error)
 	Read(ctx context.Context, paths ...string) ([]cluster.Record, error)
@@ -42,9 +42,9 @@ type Store interface {
 	FollowRange(ctx context.Context, r lease.Range, out chan<- cluster.Batch) error
 }
 
-// Book batches and commits the state writes of all resources that a node holds, and delivers operator requests to them.
-// It is safe for concurrent use.
-type Book struct {
+// Batcher batches and commits the state writes of all resources that a node holds, and delivers operator requests to
+// them. It is safe for concurrent use.
+type Batcher struct {
 	store   Store
 	o       Options
 	writes  chan *pendingWrite
@@ -55,19 +55,19 @@ type Book struct {
 	probes  limit.Slots // bounds the queued probes, whose timeout begins with their slot
 }
 
-// Errors of writes while the Book is not running.
+// Errors of writes while the Batcher is not running.
 var (
 	// ErrClosed means that Run has returned before the write completed.
-	ErrClosed = errors.New("the node's state book is closed")
+	ErrClosed = errors.New("the node has stopped storing state")
 	// ErrNotRun means that Run has not been called.
-	ErrNotRun = errors.New("the state book is not running: call Book.Run concurrently with the node's loop")
+	ErrNotRun = errors.New("no state is stored: call Batcher.Run concurrently with the node's loop")
 )
 
 // runStartTimeout is how long a write waits for Run to be called, because a program may start the node's loop first.
 const runStartTimeout = 5 * time.Second
 
-// New returns a Book for store. It commits nothing until Run is called.
-func New(store Store, o Options) *Book {
+// New returns a Batcher for store. It commits nothing until Run is called.
+func New(store Store, o Options) *Batcher {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
@@ -77,36 +77,36 @@ func New(store Store, o Options) *Book {
 	if o.Opened == nil {
 		o.Opened = func() {}
 	}
-	return &Book{
+	return &Batcher{
 		store: store, o: o, writes: make(chan *pendingWrite), started: make(chan struct{}), stopped: make(chan struct{}),
 		asks: newAskRegistry(), outbox: outbox{wake: make(chan struct{}, 1)}, probes: limit.NewSlots(maxOps),
 	}
 }
 
-// Store returns the store of the Book, for reading keys outside the state of a resource.
-func (b *Book) Store() Store { return b.store }
+// Store returns the store of the Batcher, for reading keys outside the state of a resource.
+func (b *Batcher) Store() Store { return b.store }
 
 // Logger returns Options.Log, or a logger that discards everything.
-func (b *Book) Logger() *slog.Logger { return b.o.Log }
+func (b *Batcher) Logger() *slog.Logger { return b.o.Log }
 
 // Run commits writes and watches operator requests until ctx ends, and then returns nil. If etcd has not stored
 // a rotated refresh token by then, Run keeps trying for up to 3 s. Call it once.
-func (b *Book) Run(ctx context.Context) error {
+func (b *Batcher) Run(ctx context.Context) error {
 	close(b.started)
 	defer close(b.stopped)
 	var following sync.WaitGroup
 	defer following.Wait()
 	following.Go(func() { b.followAsks(ctx) })
 	following.Go(func() { b.sendOutbox(ctx); b.flushTokens(ctx) })
-	d := &batcher{b: b, done: make(chan time.Duration, maxInFlight), timer: time.NewTimer(0)}
-	d.timer.Stop() // no batch is due yet
-	defer d.timer.Stop()
-	d.run(ctx)
+	q := &writeQueue{b: b, done: make(chan time.Duration, maxInFlight), timer: time.NewTimer(0)}
+	q.timer.Stop() // no batch is due yet
+	defer q.timer.Stop()
+	q.run(ctx)
 	return nil
 }
 
-// read reads keys for a Page, and repeats a request that has timed out.
-func (b *Book) read(ctx context.Context, paths ...string) (found []cluster.Record, err error) {
+// read reads keys for a RunState, and repeats a request that has timed out.
+func (b *Batcher) read(ctx context.Context, paths ...string) (found []cluster.Record, err error) {
 	err = limit.RepeatIfLate(ctx, func() (err error) {
 		found, err = b.store.Read(ctx, paths...)
 		return err
@@ -117,8 +117,8 @@ func (b *Book) read(ctx context.Context, paths ...string) (found []cluster.Recor
 // submit queues w and waits for its result. It returns the new revision of the write's fence key.
 //
 // A write that etcd refuses after an unknown outcome can't fail, because the earlier attempt may have been applied, or
-// may still be. It waits here for its next attempt, where it holds none of the Book's maxInFlight places.
-func (b *Book) submit(ctx context.Context, w *pendingWrite) (fence int64, err error) {
+// may still be. It waits here for its next attempt, where it holds none of the Batcher's maxInFlight places.
+func (b *Batcher) submit(ctx context.Context, w *pendingWrite) (fence int64, err error) {
 	w.ctx = ctx
 	if err := b.awaitRun(ctx); err != nil {
 		return 0, err
@@ -147,7 +147,7 @@ func (b *Book) submit(ctx context.Context, w *pendingWrite) (fence int64, err er
 }
 
 // awaitRun waits until Run has been called. It returns ErrNotRun after runStartTimeout.
-func (b *Book) awaitRun(ctx context.Context) error {
+func (b *Batcher) awaitRun(ctx context.Context) error {
 	select {
 	case <-b.started:
 		return nil
@@ -166,7 +166,7 @@ func (b *Book) awaitRun(ctx context.Context) error {
 }
 
 // observeWrite classifies the outcome of a write and reports it to Options.Wrote.
-func (b *Book) observeWrite(took time.Duration, err error) {
+func (b *Batcher) observeWrite(took time.Duration, err error) {
 	result := "unknown"
 	switch {
 	case err == nil:
@@ -181,7 +181,7 @@ func (b *Book) observeWrite(took time.Duration, err error) {
 
 // commitWithRetries commits a group of writes, with backoff, until each has a result or its caller has cancelled it.
 // When ctx ends, the remaining writes fail with ErrClosed.
-func (b *Book) commitWithRetries(ctx context.Context, group []*pendingWrite) {
+func (b *Batcher) commitWithRetries(ctx context.Context, group []*pendingWrite) {
 	for wait := minRetryDelay; len(group) > 0; wait = min(2*wait, maxRetryDelay) {
 		var left []*pendingWrite
 		var failed error
@@ -205,7 +205,7 @@ func (b *Book) commitWithRetries(ctx context.Context, group []*pendingWrite) {
 
 // commitOnce sends the writes of group in one request, delivers the final results, and returns the writes to retry. An
 // error means that their outcome is unknown.
-func (b *Book) commitOnce(ctx context.Context, group []*pendingWrite) (left []*pendingWrite, err error) {
+func (b *Batcher) commitOnce(ctx context.Context, group []*pendingWrite) (left []*pendingWrite, err error) {
 	var ops []cluster.Op
 	var waited []*pendingWrite
 	var first []int // index of the first op of each
@@ -259,13 +259,13 @@ func (b *Book) commitOnce(ctx context.Context, group []*pendingWrite) (left []*p
 	return left, nil
 }
 
-// pendingWrite is a write that is queued or in flight. The Book owns it from submit until its result is sent.
+// pendingWrite is a write that is queued or in flight. The Batcher owns it from submit until its result is sent.
 type pendingWrite struct {
 	ctx     context.Context // the caller's context; the write is not retried after it ends
 	rank    rank
 	claim   cluster.Guard
 	fence   cluster.Guard
-	number  int              // sequence number within the Page
+	number  int              // sequence number within the RunState
 	ops     []cluster.Op     // without the claim and fence guards
 	retried bool             // it was sent before, with an unknown outcome
 	result  chan writeResult // capacity 1

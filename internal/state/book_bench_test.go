@@ -14,10 +14,10 @@ func BenchmarkWrite(b *testing.B) {
 	const resources, clients = 1000, 256
 	e := etcdtest.Processes(b, 1)
 	s := open(b, e.Endpoints())
-	book := runBook(b, s, Options{})
-	runStates := make([]*Page, resources)
+	batcher := runBatcher(b, s, Options{})
+	runStates := make([]*RunState, resources)
 	for i := range runStates {
-		runStates[i] = book.Page(claim(b, s, fmt.Sprint(i)))
+		runStates[i] = batcher.Open(claim(b, s, fmt.Sprint(i)))
 	}
 	client := etcdtest.Client(b, e.Endpoints())
 	share := func(b *testing.B, among int, do func(who int) error) {

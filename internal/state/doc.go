@@ -2,15 +2,15 @@
 //
 // The holder's epoch is the fencing token of every write.
 //
-//	runner ─▶ Page.Write ─┐                       state/<kind>/<id>/…
-//	runner ─▶ Page.Write ─┼─▶ Book.Run ─▶ Commit ─▶ each op: if the claim is at this epoch and the fence is unchanged
-//	runner ─▶ Page.Write ─┘      (concurrent writes share one request)
-//	operator ─▶ Request ─▶ asks/<kind>/<id>/… ─▶ Page.Asked, Page.Answer
-//	ended run ─▶ Page.AskNextHolder ─┘
-//	login ─▶ Page.ProbeTokens, Page.SaveTokens ─▶ tokens/<kind>/<id>
+//	runner ─▶ RunState.Write ─┐                          state/<kind>/<id>/…
+//	runner ─▶ RunState.Write ─┼─▶ Batcher.Run ─▶ Commit ─▶ each op: if the claim's epoch and the fence are unchanged
+//	runner ─▶ RunState.Write ─┘      (concurrent writes share one request)
+//	operator ─▶ SubmitAsk ─▶ asks/<kind>/<id>/… ─▶ RunState.WatchAsks, RunState.CompleteAsk
+//	ended run ─▶ RunState.AskNextHolder ─┘
+//	login ─▶ RunState.ProbeTokens, RunState.SaveTokens ─▶ tokens/<kind>/<id>
 //
-// Each node has one Book, which batches the writes. Each run of a resource has one Page, through which it reads and
-// writes.
+// Each node has one Batcher, which batches the writes. Each run of a resource has one RunState, through which it reads
+// and writes.
 //
 // # Guarantees
 //

@@ -16,10 +16,10 @@ func target(id string) cluster.Key { return cluster.Key{Kind: "websocket", ID: i
 // Each edit is atomic with its record and independent of the others. If its resource has changed, neither is written.
 func TestEditsAreAtomic(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
-	p := runBook(t, s, Options{}).Page(claim(t, s, "a"))
+	rs := runBatcher(t, s, Options{}).Open(claim(t, s, "a"))
 	path := func(id string) string { return cluster.ResourcePath(target(id)) }
 	theirs := commit(t, s, cluster.Op{Path: path("theirs"), Value: []byte("1")}).Rev
-	made, err := p.Edit(testContext(t), []Edit{
+	made, err := rs.Edit(testContext(t), []Edit{
 		{Key: target("new"), Spec: []byte("2"), Record: put("owned/new", "x")},
 		{Key: target("theirs"), Spec: []byte("2"), Record: put("owned/theirs", "x")},
 		{Key: target("theirs"), Rev: theirs, Record: put("owned/known", "x")},
@@ -27,7 +27,7 @@ func TestEditsAreAtomic(t *testing.T) {
 	if err != nil || !slices.Equal(made, []bool{true, false, true}) {
 		t.Fatalf("%v, %v", made, err)
 	}
-	if have := loadState(t, s, p.key); len(have) != 2 || have["owned/new"] != "x" || have["owned/known"] != "x" {
+	if have := loadState(t, s, rs.key); len(have) != 2 || have["owned/new"] != "x" || have["owned/known"] != "x" {
 		t.Errorf("kept %v", have)
 	}
 	specs, revs := map[string]string{}, map[string]int64{}
@@ -48,28 +48,28 @@ func TestEditsAreAtomic(t *testing.T) {
 		t.Errorf("resources %v", specs)
 	}
 	forget := Change{Name: "owned/new", Delete: true}
-	made, err = p.Edit(testContext(t), []Edit{
+	made, err = rs.Edit(testContext(t), []Edit{
 		{Key: target("new"), Rev: revs["new"] - 1, Remove: true, Record: forget},
 		{Key: target("theirs"), Rev: theirs, Record: Change{Name: "owned/known", Delete: true}},
 	})
 	if err != nil || !slices.Equal(made, []bool{false, true}) {
 		t.Fatalf("%v, %v", made, err)
 	}
-	if made, err = p.Edit(testContext(t), []Edit{{Key: target("new"), Rev: revs["new"], Remove: true, Record: forget}}); err != nil || !made[0] {
+	if made, err = rs.Edit(testContext(t), []Edit{{Key: target("new"), Rev: revs["new"], Remove: true, Record: forget}}); err != nil || !made[0] {
 		t.Fatalf("%v, %v", made, err)
 	}
-	if list(); len(specs) != 1 || len(loadState(t, s, p.key)) != 0 {
-		t.Errorf("left are %v and %v", specs, loadState(t, s, p.key))
+	if list(); len(specs) != 1 || len(loadState(t, s, rs.key)) != 0 {
+		t.Errorf("left are %v and %v", specs, loadState(t, s, rs.key))
 	}
 }
 
 // A former holder can't edit.
 func TestEditIsFenced(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
-	p := runBook(t, s, Options{}).Page(claim(t, s, "a"))
+	rs := runBatcher(t, s, Options{}).Open(claim(t, s, "a"))
 	claim(t, s, "a")
-	_, err := p.Edit(testContext(t), []Edit{{Key: target("new"), Spec: []byte("2"), Record: put("owned/new", "x")}})
-	if have := loadState(t, s, p.key); !errors.Is(err, ErrFenced) || len(have) != 0 {
+	_, err := rs.Edit(testContext(t), []Edit{{Key: target("new"), Spec: []byte("2"), Record: put("owned/new", "x")}})
+	if have := loadState(t, s, rs.key); !errors.Is(err, ErrFenced) || len(have) != 0 {
 		t.Errorf("%v, kept %v", err, have)
 	}
 }
@@ -77,7 +77,7 @@ func TestEditIsFenced(t *testing.T) {
 // Many or large edits are split into requests within etcd's limits.
 func TestManyEdits(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
-	p := runBook(t, s, Options{}).Page(claim(t, s, "a"))
+	rs := runBatcher(t, s, Options{}).Open(claim(t, s, "a"))
 	var edits []Edit
 	for i := range 3 * maxEdits {
 		id, size := fmt.Sprint(i), 10
@@ -86,11 +86,11 @@ func TestManyEdits(t *testing.T) {
 		}
 		edits = append(edits, Edit{Key: target(id), Spec: make([]byte, size), Record: put("owned/"+id, "x")})
 	}
-	made, err := p.Edit(testContext(t), edits)
+	made, err := rs.Edit(testContext(t), edits)
 	if err != nil || len(made) != len(edits) || slices.Contains(made, false) {
 		t.Errorf("%d made, %v", len(made), err)
 	}
-	if have := loadState(t, s, p.key); len(have) != len(edits) {
+	if have := loadState(t, s, rs.key); len(have) != len(edits) {
 		t.Errorf("%d kept", len(have))
 	}
 }

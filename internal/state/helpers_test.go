@@ -40,8 +40,8 @@ func open(t testing.TB, endpoints []string, configure ...func(*lease.Config)) *l
 	return s
 }
 
-// runBook runs a Book until the test ends.
-func runBook(t testing.TB, s *lease.Store, o Options) *Book {
+// runBatcher runs a Batcher until the test ends.
+func runBatcher(t testing.TB, s *lease.Store, o Options) *Batcher {
 	t.Helper()
 	b := New(s, o)
 	ctx, cancel := context.WithCancel(context.Background())

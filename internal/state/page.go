@@ -41,12 +41,12 @@ var (
 	ErrUnsettled = errors.New("an earlier write was abandoned and may still be applied")
 )
 
-// Page gives one run of a resource access to its stored state. Asked, Pending and Take are safe for concurrent use.
-// The other methods that read or write must not be called concurrently.
-type Page struct {
-	book  *Book
-	key   cluster.Key
-	claim cluster.Guard
+// RunState gives one run of a resource access to its stored state. WatchAsks, Pending and Take are safe for concurrent
+// use. The other methods that read or write must not be called concurrently.
+type RunState struct {
+	batcher *Batcher
+	key     cluster.Key
+	claim   cluster.Guard
 	// fence guards every request by the revision of a key that every retry writes. Once a retry has been applied, all
 	// copies of the write that are still in flight fail.
 	fence       cluster.Guard
@@ -60,11 +60,11 @@ type Page struct {
 // fenceName is the name of the fence key. Load omits it.
 const fenceName = "fence"
 
-// Page returns the Page for the run of the claim c. Close it when the run ends.
-func (b *Book) Page(c cluster.Claim) *Page {
+// Open returns the RunState for the run of the claim c. Close it when the run ends.
+func (b *Batcher) Open(c cluster.Claim) *RunState {
 	b.o.Opened()
-	return &Page{
-		book: b, key: c.Key,
+	return &RunState{
+		batcher: b, key: c.Key,
 		claim: cluster.Guard{Path: cluster.ClaimPath(c.Key), Rev: c.Epoch},
 		fence: cluster.Guard{Path: cluster.StatePath(c.Key, fenceName)},
 		asked: make(chan struct{}, 1),
@@ -73,25 +73,25 @@ func (b *Book) Page(c cluster.Claim) *Page {
 
 // Load returns the resource's stored records, ordered by name. It also reads the fence's revision, which stays valid
 // because the epoch guard rejects any write of an earlier holder that is still in flight.
-func (p *Page) Load(ctx context.Context) ([]Record, error) {
+func (s *RunState) Load(ctx context.Context) ([]Record, error) {
 	var found []Record
 	var fence int64
 	err := limit.RepeatIfLate(ctx, func() (err error) {
-		found, fence, err = loadRecords(ctx, p.book.store, p.key)
+		found, fence, err = loadRecords(ctx, s.batcher.store, s.key)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	p.fenceLoaded, p.fence.Rev = true, fence
+	s.fenceLoaded, s.fence.Rev = true, fence
 	return found, nil
 }
 
 // Read returns one stored record. Its Rev is 0 if there is none.
-func (p *Page) Read(ctx context.Context, name string) (Record, error) {
-	found, err := p.book.read(ctx, cluster.StatePath(p.key, name))
+func (s *RunState) Read(ctx context.Context, name string) (Record, error) {
+	found, err := s.batcher.read(ctx, cluster.StatePath(s.key, name))
 	if err != nil {
-		return Record{}, fmt.Errorf("load state of %s: %w", p.key, err)
+		return Record{}, fmt.Errorf("load state of %s: %w", s.key, err)
 	}
 	if r := found[0]; !r.Deleted {
 		return Record{Name: name, Value: r.Value, Rev: r.Rev, Created: r.Created}, nil
@@ -127,25 +127,26 @@ func loadRecords(ctx context.Context, store Store, k cluster.Key) (found []Recor
 // Write applies changes atomically, and returns when they are committed. It retries until ctx ends or the write has
 // definitely failed, with ErrFenced or with cluster.ErrRefused and etcd's reason. Pass the run's context: after a write
 // is cancelled, every later write fails with ErrUnsettled.
-func (p *Page) Write(ctx context.Context, changes ...Change) error {
-	return p.write(ctx, nil, changes, false)
+func (s *RunState) Write(ctx context.Context, changes ...Change) error {
+	return s.write(ctx, nil, changes, false)
 }
 
 // WriteLazily is Write for a cursor or an intent, which may wait briefly so that it shares a request with others.
-func (p *Page) WriteLazily(ctx context.Context, changes ...Change) error {
-	return p.write(ctx, nil, changes, true)
+func (s *RunState) WriteLazily(ctx context.Context, changes ...Change) error {
+	return s.write(ctx, nil, changes, true)
 }
 
-// write implements Write, WriteLazily and, with an ask, Answer. It marks the Page unsettled if the outcome is unknown.
-func (p *Page) write(ctx context.Context, ask *Ask, changes []Change, isLazy bool) error {
-	err := p.validateChanges(changes)
-	if err == nil && !p.fenceLoaded {
-		err = p.readFence(ctx)
+// write implements Write, WriteLazily and, with an ask, CompleteAsk. It marks the RunState unsettled if the outcome is
+// unknown.
+func (s *RunState) write(ctx context.Context, ask *Ask, changes []Change, isLazy bool) error {
+	err := s.validateChanges(changes)
+	if err == nil && !s.fenceLoaded {
+		err = s.readFence(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("write state of %s: %w", p.key, err)
+		return fmt.Errorf("write state of %s: %w", s.key, err)
 	}
-	w := p.newWrite(ask, changes)
+	w := s.newWrite(ask, changes)
 	if len(w.ops) == 0 {
 		return nil
 	}
@@ -153,22 +154,22 @@ func (p *Page) write(ctx context.Context, ask *Ask, changes []Change, isLazy boo
 		w.rank = rankLazy
 	}
 	began := time.Now()
-	fence, err := p.book.submit(ctx, w)
-	p.book.observeWrite(time.Since(began), err)
+	fence, err := s.batcher.submit(ctx, w)
+	s.batcher.observeWrite(time.Since(began), err)
 	switch {
 	case err == nil:
-		p.fence.Rev = fence
+		s.fence.Rev = fence
 		return nil
 	case !errors.Is(err, ErrFenced) && !errors.Is(err, cluster.ErrRefused) && !errors.Is(err, ErrNotRun):
-		p.unsettled = true
+		s.unsettled = true
 	}
-	return fmt.Errorf("write state of %s: %w", p.key, err)
+	return fmt.Errorf("write state of %s: %w", s.key, err)
 }
 
-// validateChanges returns an error if the Page is unsettled, or if changes are too many or have an invalid or duplicate
-// name.
-func (p *Page) validateChanges(changes []Change) error {
-	if p.unsettled {
+// validateChanges returns an error if the RunState is unsettled, or if changes are too many or have an invalid or
+// duplicate name.
+func (s *RunState) validateChanges(changes []Change) error {
+	if s.unsettled {
 		return ErrUnsettled
 	}
 	if len(changes) > MaxChanges {
@@ -184,47 +185,48 @@ func (p *Page) validateChanges(changes []Change) error {
 }
 
 // readFence reads the revision of the fence, for a run that writes without having called Load.
-func (p *Page) readFence(ctx context.Context) error {
-	found, err := p.book.read(ctx, p.fence.Path)
+func (s *RunState) readFence(ctx context.Context) error {
+	found, err := s.batcher.read(ctx, s.fence.Path)
 	if err != nil {
 		return err
 	}
-	p.fenceLoaded = true
+	s.fenceLoaded = true
 	if !found[0].Deleted {
-		p.fence.Rev = found[0].Rev
+		s.fence.Rev = found[0].Rev
 	}
 	return nil
 }
 
 // newWrite returns a write that applies changes and deletes ask, if that is not nil.
-func (p *Page) newWrite(ask *Ask, changes []Change) *pendingWrite {
-	p.writeCount++
+func (s *RunState) newWrite(ask *Ask, changes []Change) *pendingWrite {
+	s.writeCount++
 	w := &pendingWrite{
-		rank: rankRegular, claim: p.claim, fence: p.fence, number: p.writeCount, result: make(chan writeResult, 1),
+		rank: rankRegular, claim: s.claim, fence: s.fence, number: s.writeCount, result: make(chan writeResult, 1),
 		ops: make([]cluster.Op, 0, len(changes)+1),
 	}
 	for _, c := range changes {
-		w.ops = append(w.ops, cluster.Op{Path: cluster.StatePath(p.key, c.Name), Value: c.Value, Delete: c.Delete})
+		w.ops = append(w.ops, cluster.Op{Path: cluster.StatePath(s.key, c.Name), Value: c.Value, Delete: c.Delete})
 	}
 	if ask != nil {
 		// If the operator has rewritten the key meanwhile, it is a new request and must stay.
-		path := cluster.AskPath(p.key, ask.Name)
+		path := cluster.AskPath(s.key, ask.Name)
 		w.ops = append(w.ops, cluster.Op{Path: path, Delete: true, If: []cluster.Guard{{Path: path, Rev: ask.Rev}}})
 	}
 	return w
 }
 
-// replaceKey writes a key outside state/ under the Page's epoch, if it has the given revision. It returns the new one.
-func (p *Page) replaceKey(ctx context.Context, r rank, key cluster.Guard, value []byte) (int64, error) {
+// replaceKey writes a key outside state/ under the RunState's epoch, if it has the given revision. It returns the new
+// one.
+func (s *RunState) replaceKey(ctx context.Context, r rank, key cluster.Guard, value []byte) (int64, error) {
 	began := time.Now()
-	rev, err := p.book.submit(ctx, p.newReplacement(r, key, cluster.Op{Path: key.Path, Value: value}))
-	p.book.observeWrite(time.Since(began), err)
+	rev, err := s.batcher.submit(ctx, s.newReplacement(r, key, cluster.Op{Path: key.Path, Value: value}))
+	s.batcher.observeWrite(time.Since(began), err)
 	return rev, err
 }
 
-// newReplacement returns a write of op under the Page's epoch, whose fence is the key that op writes.
-func (p *Page) newReplacement(r rank, key cluster.Guard, op cluster.Op) *pendingWrite {
-	return &pendingWrite{rank: r, claim: p.claim, fence: key, ops: []cluster.Op{op}, result: make(chan writeResult, 1)}
+// newReplacement returns a write of op under the RunState's epoch, whose fence is the key that op writes.
+func (s *RunState) newReplacement(r rank, key cluster.Guard, op cluster.Op) *pendingWrite {
+	return &pendingWrite{rank: r, claim: s.claim, fence: key, ops: []cluster.Op{op}, result: make(chan writeResult, 1)}
 }
 
 // NoticesRoot is the prefix of the keys that hold the last notice of each resource. It sorts after resources/,
@@ -233,10 +235,10 @@ const NoticesRoot = "status-notices/"
 
 // LoadNotice returns the resource's last notice. Value is nil if there is none, or if it is about a removed resource of
 // the same name.
-func (p *Page) LoadNotice(ctx context.Context) (Record, error) {
-	found, err := p.book.read(ctx, NoticesRoot+p.key.String(), cluster.ResourcePath(p.key))
+func (s *RunState) LoadNotice(ctx context.Context) (Record, error) {
+	found, err := s.batcher.read(ctx, NoticesRoot+s.key.String(), cluster.ResourcePath(s.key))
 	if err != nil {
-		return Record{}, fmt.Errorf("load notice of %s: %w", p.key, err)
+		return Record{}, fmt.Errorf("load notice of %s: %w", s.key, err)
 	}
 	notice, spec := found[0], found[1]
 	if notice.Deleted {
@@ -248,12 +250,12 @@ func (p *Page) LoadNotice(ctx context.Context) (Record, error) {
 	return Record{Value: notice.Value, Rev: notice.Rev}, nil
 }
 
-// SaveNotice replaces the notice that has revision rev, under the Page's epoch, and returns the new revision. Unlike
-// Write, it can be called again after any error.
-func (p *Page) SaveNotice(ctx context.Context, rev int64, value []byte) (int64, error) {
-	rev, err := p.replaceKey(ctx, rankRegular, cluster.Guard{Path: NoticesRoot + p.key.String(), Rev: rev}, value)
+// SaveNotice replaces the notice that has revision rev, under the RunState's epoch, and returns the new revision.
+// Unlike Write, it can be called again after any error.
+func (s *RunState) SaveNotice(ctx context.Context, rev int64, value []byte) (int64, error) {
+	rev, err := s.replaceKey(ctx, rankRegular, cluster.Guard{Path: NoticesRoot + s.key.String(), Rev: rev}, value)
 	if err != nil {
-		return 0, fmt.Errorf("store notice of %s: %w", p.key, err)
+		return 0, fmt.Errorf("store notice of %s: %w", s.key, err)
 	}
 	return rev, nil
 }

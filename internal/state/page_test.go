@@ -22,17 +22,17 @@ func TestOnlyTheHolderWrites(t *testing.T) {
 	t.Parallel()
 	s := open(t, etcdtest.Start(t).Endpoints())
 	var results []string
-	b := runBook(t, s, Options{Wrote: func(r string, _ time.Duration) { results = append(results, r) }})
+	b := runBatcher(t, s, Options{Wrote: func(r string, _ time.Duration) { results = append(results, r) }})
 	c := claim(t, s, "a")
-	p := b.Page(c)
-	if err := p.Write(testContext(t), put("cursor", "1"), put("x/1", "…")); err != nil {
+	rs := b.Open(c)
+	if err := rs.Write(testContext(t), put("cursor", "1"), put("x/1", "…")); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.Write(testContext(t), put("cursor", "2"), Change{Name: "x/1", Delete: true}, Change{Name: "x/2", Delete: true}); err != nil {
+	if err := rs.Write(testContext(t), put("cursor", "2"), Change{Name: "x/1", Delete: true}, Change{Name: "x/2", Delete: true}); err != nil {
 		t.Fatal(err)
 	}
-	next := b.Page(claim(t, s, "a"))
-	if err := p.Write(testContext(t), put("cursor", "3"), put("x/3", "…")); !errors.Is(err, ErrFenced) {
+	next := b.Open(claim(t, s, "a"))
+	if err := rs.Write(testContext(t), put("cursor", "3"), put("x/3", "…")); !errors.Is(err, ErrFenced) {
 		t.Errorf("a write of the holder before: %v; want %v", err, ErrFenced)
 	}
 	records, err := next.Load(testContext(t))
@@ -51,11 +51,11 @@ func TestOnlyTheHolderWrites(t *testing.T) {
 func TestALateCopyOfAWriteFails(t *testing.T) {
 	t.Parallel()
 	s := open(t, etcdtest.Start(t).Endpoints())
-	p := runBook(t, s, Options{}).Page(claim(t, s, "a"))
-	if err := p.Write(testContext(t), put("cursor", "1")); err != nil {
+	rs := runBatcher(t, s, Options{}).Open(claim(t, s, "a"))
+	if err := rs.Write(testContext(t), put("cursor", "1")); err != nil {
 		t.Fatal(err)
 	}
-	w := p.newWrite(nil, []Change{put("x", "…")})
+	w := rs.newWrite(nil, []Change{put("x", "…")})
 	late := w.buildOps() // sent, and then abandoned
 	w.retried = true
 	again := w.buildOps()
@@ -65,13 +65,13 @@ func TestALateCopyOfAWriteFails(t *testing.T) {
 		if !ok || v.err != nil {
 			t.Fatalf("repeated: %+v, %v", v, ok)
 		}
-		p.fence.Rev = v.fence
+		rs.fence.Rev = v.fence
 	}
-	if err := p.Write(testContext(t), Change{Name: "x", Delete: true}); err != nil {
+	if err := rs.Write(testContext(t), Change{Name: "x", Delete: true}); err != nil {
 		t.Fatal(err)
 	}
-	if commit(t, s, late...).Results[0].Done || len(loadState(t, s, p.key)) != 1 {
-		t.Errorf("the late copy was taken: %v", loadState(t, s, p.key))
+	if commit(t, s, late...).Results[0].Done || len(loadState(t, s, rs.key)) != 1 {
+		t.Errorf("the late copy was taken: %v", loadState(t, s, rs.key))
 	}
 }
 
@@ -103,7 +103,7 @@ func TestAWriteThatIsFencedWhenRepeated(t *testing.T) {
 	defer running.Wait()
 	defer cancel()
 	running.Go(func() { _ = b.Run(ctx) })
-	err := b.Page(c).Write(testContext(t), put("cursor", "1"))
+	err := b.Open(c).Write(testContext(t), put("cursor", "1"))
 	if found := loadState(t, s, c.Key); found["cursor"] != "1" || !errors.Is(err, ErrFenced) || !errors.Is(err, ErrUnknownOutcome) {
 		t.Errorf("the write was made (%v), and returned %v", found, err)
 	}
@@ -118,15 +118,15 @@ func TestAWriteOutlivesAFrozenStore(t *testing.T) {
 	repeated := make(chan struct{}, 1)
 	log := slog.New(slog.NewTextHandler(retryNotifier{repeated}, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	patient := open(t, e.Endpoints()) // for requests that are not retried
-	p := runBook(t, s, Options{Log: log}).Page(claim(t, patient, "a"))
+	rs := runBatcher(t, s, Options{Log: log}).Open(claim(t, patient, "a"))
 	for round := range 3 {
-		if err := p.Write(testContext(t), put("cursor", "before"), put("x", "")); err != nil {
+		if err := rs.Write(testContext(t), put("cursor", "before"), put("x", "")); err != nil {
 			t.Fatal(err)
 		}
 		e.Members[0].Stop()
 		written := make(chan error, 1)
 		write := func() {
-			written <- p.Write(testContext(t), put("cursor", fmt.Sprint(round)), Change{Name: "x", Delete: true})
+			written <- rs.Write(testContext(t), put("cursor", fmt.Sprint(round)), Change{Name: "x", Delete: true})
 		}
 		go write()
 		for n := 0; n < 2; {
@@ -144,21 +144,21 @@ func TestAWriteOutlivesAFrozenStore(t *testing.T) {
 		if err := <-written; err != nil {
 			t.Fatal(err)
 		}
-		if found := loadState(t, patient, p.key); !maps.Equal(found, map[string]string{"cursor": fmt.Sprint(round)}) {
+		if found := loadState(t, patient, rs.key); !maps.Equal(found, map[string]string{"cursor": fmt.Sprint(round)}) {
 			t.Errorf("round %d: found %v", round, found)
 		}
 	}
 	e.Members[0].Stop()
 	ctx, cancel := context.WithCancel(t.Context())
 	written := make(chan error, 1)
-	go func() { written <- p.Write(ctx, put("cursor", "lost")) }()
+	go func() { written <- rs.Write(ctx, put("cursor", "lost")) }()
 	<-repeated
 	cancel()
 	if err := <-written; !errors.Is(err, context.Canceled) {
 		t.Errorf("given up on: %v", err)
 	}
 	e.Members[0].Cont()
-	if err := p.Write(testContext(t), put("cursor", "after")); !errors.Is(err, ErrUnsettled) {
+	if err := rs.Write(testContext(t), put("cursor", "after")); !errors.Is(err, ErrUnsettled) {
 		t.Errorf("after a write that was given up on: %v; want %v", err, ErrUnsettled)
 	}
 }
@@ -187,21 +187,21 @@ func TestWaitingWritesAreBatched(t *testing.T) {
 			}
 		}
 	})
-	b := runBook(t, s, Options{})
+	b := runBatcher(t, s, Options{})
 	const resources, rounds = 300, 5
-	runStates := make([]*Page, resources)
+	runStates := make([]*RunState, resources)
 	for i := range runStates {
-		runStates[i] = b.Page(claim(t, s, fmt.Sprint(i)))
+		runStates[i] = b.Open(claim(t, s, fmt.Sprint(i)))
 		if err := runStates[i].Write(testContext(t), put("cursor", "0")); err != nil {
 			t.Fatal(err)
 		}
 	}
 	commits.Store(0)
 	var writing sync.WaitGroup
-	for i, p := range runStates {
+	for i, rs := range runStates {
 		writing.Go(func() {
 			for round := range rounds {
-				if err := p.Write(testContext(t), put("cursor", fmt.Sprint(i+round)), put(fmt.Sprint("x/", round), "")); err != nil {
+				if err := rs.Write(testContext(t), put("cursor", fmt.Sprint(i+round)), put(fmt.Sprint("x/", round), "")); err != nil {
 					t.Error(err)
 				}
 			}
@@ -211,9 +211,9 @@ func TestWaitingWritesAreBatched(t *testing.T) {
 	if n := commits.Load(); n > resources*rounds/5 {
 		t.Errorf("%d requests for %d writes", n, resources*rounds)
 	}
-	for i, p := range runStates {
-		if found := loadState(t, s, p.key); len(found) != rounds+1 || found["cursor"] != fmt.Sprint(i+rounds-1) {
-			t.Errorf("of %s was kept %v", p.key, found)
+	for i, rs := range runStates {
+		if found := loadState(t, s, rs.key); len(found) != rounds+1 || found["cursor"] != fmt.Sprint(i+rounds-1) {
+			t.Errorf("of %s was kept %v", rs.key, found)
 		}
 	}
 }
@@ -224,9 +224,9 @@ func TestOneRefusedWriteHarmsNoOther(t *testing.T) {
 	b := New(s, Options{})
 	var good, bad []*pendingWrite
 	for i := range 3 {
-		good = append(good, b.Page(claim(t, s, fmt.Sprint("good", i))).newWrite(nil, []Change{put("x", "…")}))
+		good = append(good, b.Open(claim(t, s, fmt.Sprint("good", i))).newWrite(nil, []Change{put("x", "…")}))
 	}
-	huge := b.Page(claim(t, s, "bad"))
+	huge := b.Open(claim(t, s, "bad"))
 	bad = append(bad, huge.newWrite(nil, []Change{put("x", strings.Repeat("x", 2<<20))}))
 	group := []*pendingWrite{good[0], bad[0], good[1], good[2]}
 	for _, w := range group {

@@ -86,12 +86,12 @@ func TestRefusedRetriesDoNotBlockOtherWrites(t *testing.T) {
 			s.down.Store(true)
 			results := make(chan error, maxInFlight)
 			for i := range maxInFlight {
-				go func() { results <- b.Page(s.claim(fmt.Sprint("bad", i))).Write(ctx, put("cursor", "1")) }()
+				go func() { results <- b.Open(s.claim(fmt.Sprint("bad", i))).Write(ctx, put("cursor", "1")) }()
 				time.Sleep(time.Second)
 			}
 			s.down.Store(false)
 			time.Sleep(5 * time.Second)
-			if err := b.Page(s.claim("good")).Write(ctx, put("cursor", "1")); err != nil {
+			if err := b.Open(s.claim("good")).Write(ctx, put("cursor", "1")); err != nil {
 				t.Fatalf("want the healthy write stored, got %v", err)
 			}
 			map[string]func(){"repair": func() { s.repaired.Store(true) }, "cancel": cancel, "stop": stop}[ending]()

@@ -20,18 +20,18 @@ import (
 const TokensRoot = "tokens/"
 
 // LoadTokens returns the resource's token record, or nil if there is none.
-func (p *Page) LoadTokens(ctx context.Context) ([]byte, error) {
-	path := TokensRoot + p.key.String()
-	queued, isQueued := p.book.outbox.findLast(path) // before the read, because the op leaves the queue when it commits
-	found, err := p.book.read(ctx, path)
+func (s *RunState) LoadTokens(ctx context.Context) ([]byte, error) {
+	path := TokensRoot + s.key.String()
+	queued, isQueued := s.batcher.outbox.findLast(path) // before the read, because the op leaves the queue when it commits
+	found, err := s.batcher.read(ctx, path)
 	if err != nil {
-		return nil, fmt.Errorf("load tokens of %s: %w", p.key, err)
+		return nil, fmt.Errorf("load tokens of %s: %w", s.key, err)
 	}
 	record := found[0]
 	if record.Deleted {
 		record = cluster.Record{}
 	}
-	p.tokensRev = record.Rev
+	s.tokensRev = record.Rev
 	if isQueued && queued.If[0].Rev == record.Rev {
 		return queued.Value, nil
 	}
@@ -51,56 +51,56 @@ var errProbeTimeout = fmt.Errorf("etcd has accepted no write within %s: %w", pro
 //
 // It sends a write whose guard never holds, for which etcd still checks its alarms, its quota and the permissions. A
 // real write would change the record's revision, and so cancel the background retry of a former holder. The
-// write waits in the Book's queue behind the token records, so its success also shows that the record would be stored
-// promptly.
-func (p *Page) ProbeTokens(ctx context.Context) error {
-	release, err := p.book.probes.Acquire(ctx)
+// write waits in the Batcher's queue behind the token records, so its success also shows that the record would be
+// stored promptly.
+func (s *RunState) ProbeTokens(ctx context.Context) error {
+	release, err := s.batcher.probes.Acquire(ctx)
 	if err != nil {
 		return err
 	}
 	defer release()
-	return limit.RepeatIfLate(ctx, func() error { return p.sendProbe(ctx) })
+	return limit.RepeatIfLate(ctx, func() error { return s.sendProbe(ctx) })
 }
 
-func (p *Page) sendProbe(ctx context.Context) error {
+func (s *RunState) sendProbe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, probeTimeout, errProbeTimeout)
 	defer cancel()
-	never := cluster.Guard{Path: TokensRoot + p.key.String(), Rev: math.MaxInt64}
+	never := cluster.Guard{Path: TokensRoot + s.key.String(), Rev: math.MaxInt64}
 	// The read keeps the store from trying a flat transaction first, which this guard would fail.
-	_, err := p.book.submit(ctx, p.newReplacement(rankProbe, never, cluster.Op{Path: never.Path, Read: []string{p.claim.Path}}))
+	_, err := s.batcher.submit(ctx, s.newReplacement(rankProbe, never, cluster.Op{Path: never.Path, Read: []string{s.claim.Path}}))
 	if errors.Is(err, ErrUnknownOutcome) {
 		return context.Cause(ctx)
 	}
 	return err
 }
 
-// SaveTokens replaces the token record under the Page's epoch. Call LoadTokens first. Unlike Write, it can be called
-// again after any error.
+// SaveTokens replaces the token record under the RunState's epoch. Call LoadTokens first. Unlike Write, it can be
+// called again after any error.
 //
-// If the write fails and irreplaceable is set, the Book retries it in the background, even after the claim is lost.
+// If the write fails and irreplaceable is set, the Batcher retries it in the background, even after the claim is lost.
 // That retry applies only if the record has not changed, so it never overwrites a later write of any holder.
-func (p *Page) SaveTokens(ctx context.Context, value []byte, irreplaceable bool) error {
-	unchanged := cluster.Guard{Path: TokensRoot + p.key.String(), Rev: p.tokensRev}
-	rev, err := p.replaceKey(ctx, rankTokens, unchanged, value)
+func (s *RunState) SaveTokens(ctx context.Context, value []byte, irreplaceable bool) error {
+	unchanged := cluster.Guard{Path: TokensRoot + s.key.String(), Rev: s.tokensRev}
+	rev, err := s.replaceKey(ctx, rankTokens, unchanged, value)
 	if err == nil {
-		p.tokensRev = rev
+		s.tokensRev = rev
 		return nil
 	}
 	if irreplaceable {
-		p.book.o.Log.Error("a new refresh token is only in memory; keep this node running until etcd accepts writes",
-			"kind", p.key.Kind, "resource", p.key.ID, "err", err)
-		p.book.outbox.add(cluster.Op{Path: unchanged.Path, Value: value, If: []cluster.Guard{unchanged}})
+		s.batcher.o.Log.Error("a new refresh token is only in memory; keep this node running until etcd accepts writes",
+			"kind", s.key.Kind, "resource", s.key.ID, "err", err)
+		s.batcher.outbox.add(cluster.Op{Path: unchanged.Path, Value: value, If: []cluster.Guard{unchanged}})
 	}
-	return fmt.Errorf("store tokens of %s: %w", p.key, err)
+	return fmt.Errorf("store tokens of %s: %w", s.key, err)
 }
 
-// flushTimeout is how long a Book that was told to stop keeps trying to store token records. Service managers kill a
+// flushTimeout is how long a Batcher that was told to stop keeps trying to store token records. Service managers kill a
 // node after 30 s, of which the drain may have taken 20.
 const flushTimeout = 3 * time.Second
 
 // flushTokens commits the token records that are left in the outbox when ctx has ended. It names their resources before
 // it waits, in case the process is killed, and logs an error for each record that is lost.
-func (b *Book) flushTokens(ctx context.Context) {
+func (b *Batcher) flushTokens(ctx context.Context) {
 	b.outbox.mu.Lock()
 	left := slices.DeleteFunc(slices.Clone(b.outbox.ops), func(op cluster.Op) bool { return !strings.HasPrefix(op.Path, TokensRoot) })
 	b.outbox.mu.Unlock()

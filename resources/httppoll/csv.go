@@ -32,9 +32,9 @@ func (c *csvSpec) check(format string) error {
 	isUsable := !strings.ContainsRune("\x00\"\r\n\ufffd", delimiter) && (c.Delimiter[size:] == "" || c.Delimiter[size:] == " " && delimiter > ' ')
 	isSet := c.Delimiter != "" || c.SkipRows != detectHeader || len(c.Columns) > 0
 	return errors.Join(
-		specs.WrongIf(isSet && format != formatCSV, "csv", `is given, but format is not "csv"`),
-		specs.WrongIf(c.Delimiter != "" && !isUsable, "csv.delimiter", `must be one character other than a quote or a line break, such as ";" or "\t"`),
-		specs.WrongIf(!slices.Equal(nameColumns(c.Columns), c.Columns), "csv.columns", "must have different names, none of them empty or with spaces around it"),
+		specs.InvalidIf(isSet && format != formatCSV, "csv", `is given, but format is not "csv"`),
+		specs.InvalidIf(c.Delimiter != "" && !isUsable, "csv.delimiter", `must be one character other than a quote or a line break, such as ";" or "\t"`),
+		specs.InvalidIf(!slices.Equal(nameColumns(c.Columns), c.Columns), "csv.columns", "must have different names, none of them empty or with spaces around it"),
 	)
 }
 

@@ -86,7 +86,7 @@ func convertCSV(body []byte, contentType, fields string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.parsePage(&polling.Answer{Header: http.Header{"Content-Type": {contentType}}, Body: body}, [sha256.Size]byte{}, new(paging.Pager))
+	p, err := s.parsePage(&polling.Response{Header: http.Header{"Content-Type": {contentType}}, Body: body}, [sha256.Size]byte{}, new(paging.Pager))
 	if err != nil || p.table == nil {
 		return nil, cmp.Or(err, errors.New("the body is blank"))
 	}

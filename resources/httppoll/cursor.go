@@ -48,13 +48,13 @@ func (s *spec) extractCursor(p *page) (string, error) {
 
 // checkCursor applies cursor.invalid_when to the result of a request, or to the named event of a stream. If the
 // response matches, it returns a *pipeline.Failure that wraps errCursorInvalid. Otherwise it returns err.
-func (s *spec) checkCursor(a *polling.Answer, event string, err error) error {
+func (s *spec) checkCursor(resp *polling.Response, event string, err error) error {
 	failure, failed := errors.AsType[*pipeline.Failure](err)
-	if s.Cursor.InvalidWhen.Empty() || a == nil || a.Unchanged || a.Streamed {
+	if s.Cursor.InvalidWhen.Empty() || resp == nil || resp.Unchanged || resp.Streamed {
 		return err
 	}
-	p, _ := s.newPage(a) // an error response need not be valid text
-	values := responseEnv{Status: a.Status, Headers: p.Headers, Event: event}
+	p, _ := s.newPage(resp) // an error response need not be valid text
+	values := responseEnv{Status: resp.Status, Headers: p.Headers, Event: event}
 	if s.Cursor.InvalidWhen.Uses("data") {
 		var malformed error
 		values.Data, malformed = s.parseBody(p)
@@ -66,7 +66,7 @@ func (s *spec) checkCursor(a *polling.Answer, event string, err error) error {
 		return err
 	}
 	if !failed {
-		return s.newFailure(a, fmt.Errorf("%w%s", errCursorInvalid, quoteBody(p.body)))
+		return s.newFailure(resp, fmt.Errorf("%w%s", errCursorInvalid, quoteBody(p.body)))
 	}
 	failure.Err = fmt.Errorf("%w; %w", failure.Err, errCursorInvalid)
 	return failure

@@ -232,7 +232,7 @@ func (d *delivery) queueStaged() error {
 func (r *round) removeUnlisted(p *page, isCutShort bool) error {
 	d, removals := r.out, &r.poller.removals
 	missing := d.listMissing()
-	unread := r.spec.Pagination.CheckLastPage(paging.Page{Answer: p.source, Data: p.Data, Items: len(p.Items)}, p.Page)
+	unread := r.spec.Pagination.CheckLastPage(paging.Page{Response: p.source, Data: p.Data, Items: len(p.Items)}, p.Page)
 	switch {
 	case isCutShort:
 		unread = d.partial

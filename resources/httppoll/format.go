@@ -56,10 +56,10 @@ func (s *spec) parseAnyBody(body []byte) any {
 	return string(body)
 }
 
-// quoteBody is httpx.Said for a body of any size. A large one is no message, and is not worth parsing.
+// quoteBody is httpx.FormatServerMessage for a body of any size. A large one is no message, and is not worth parsing.
 func quoteBody(body []byte) string {
 	if len(body) >= lazy.MinSize {
 		return ""
 	}
-	return httpx.Said(body)
+	return httpx.FormatServerMessage(body)
 }

@@ -76,7 +76,7 @@ func TestLargeBodyStaysUnparsed(t *testing.T) {
 		}
 		body := []byte(b.build(2 * largeRows))
 		before := measureHeap()
-		p, err := s.parsePage(&polling.Answer{Body: body}, [sha256.Size]byte{}, new(paging.Pager))
+		p, err := s.parsePage(&polling.Response{Body: body}, [sha256.Size]byte{}, new(paging.Pager))
 		if err != nil || len(p.Items) != 2*largeRows {
 			t.Fatalf("%s: got %d items, %v; want %d", format, len(p.Items), err, 2*largeRows)
 		}

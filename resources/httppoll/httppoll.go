@@ -89,7 +89,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 		return err
 	}
 	var p *poller
-	footprint.Apart(func() { p, err = r.newPoller(ctx, c) })
+	footprint.RunOnTemporaryStack(func() { p, err = r.newPoller(ctx, c) })
 	if err != nil {
 		return err
 	}
@@ -122,15 +122,15 @@ type poller struct {
 func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err error) {
 	var s *spec
 	limit.FindProcessor(ctx).Run(ctx, func() { s, err = readSpec(c.Spec) })
-	if err != nil && !cluster.IsOverlooked(err) {
+	if err != nil && !cluster.IsTolerated(err) {
 		return nil, cluster.Permanent(err)
 	}
-	p := &poller{ctx: ctx, spec: s, store: &store{spec: s, runState: r.env.Book.Page(c), held: c.Held}}
+	p := &poller{ctx: ctx, spec: s, store: &store{spec: s, runState: r.env.Batcher.Open(c), held: c.Held}}
 	p.removals = paging.Removals[*entity]{Max: s.MaxRemoval, PageType: s.Pagination.Type, Owner: "poll", Noun: "entities"}
 	p.memory = footprint.NewReservation()
 	p.memory.Sink, p.memory.Host = nameSink(s, c.Spec)
 	p.store.sinkHash = shortHash(p.memory.Sink, s.Transform.String()+s.Filter.String())
-	if err := p.store.load(r.env.Book, c); err != nil {
+	if err := p.store.load(r.env.Batcher, c); err != nil {
 		return nil, err
 	}
 	p.feed = pipeline.Open(ctx, r.env, c, pipeline.Config{
@@ -140,7 +140,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 	})
 	p.store.feed, p.stream, p.nameWarning = p.feed, p.newStream(c), CheckEventNames(c.Spec)
 	c.Report, c.Held = p.feed.Show, p.feed.DeliveryContext()
-	p.loop = polling.NewLoop(ctx, r.env, &s.Spec, c, p.feed.Tokens, p.store.record.Last, p.stream)
+	p.loop = polling.NewLoop(ctx, r.env, &s.Spec, c, p.feed.Tokens, p.store.record.LastPoll, p.stream)
 	p.loop.UseTriggers(p.store.runState)
 	return p, nil
 }
@@ -174,5 +174,5 @@ func (p *poller) close() {
 func (p *poller) poll(began time.Time) (polling.Outcome, error) {
 	r := p.newRound(began)
 	err := r.run()
-	return polling.Outcome{Err: r.out.partial, Asked: r.requestedDelay}, err
+	return polling.Outcome{Err: r.out.partial, RetryAfter: r.requestedDelay}, err
 }

@@ -88,7 +88,7 @@ func TestPutAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		if waits := time.Until(h.store.record.Until) > 50*time.Minute; waits != step.moved || h.store.record.At.IsZero() == step.moved {
-			t.Fatalf("step %d: the last poll is %+v", i, h.store.record.Last)
+			t.Fatalf("step %d: the last poll is %+v", i, h.store.record.LastPoll)
 		}
 		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
@@ -228,7 +228,7 @@ func TestRun(t *testing.T) {
 // host_limit.rate applies to the whole cluster: a node that sees two nodes uses half of it.
 func TestHostRate(t *testing.T) {
 	rig := newRig(t)
-	rig.env.Budgets = pacing.NewBudgets(func() int { return 2 }, rig.env.Meter)
+	rig.env.ConnectLimiter = pacing.NewConnectLimiter(func() int { return 2 }, rig.env.Meter)
 	s := serve(t, respondWith("same"))
 	h := rig.startPoller("a", s.spec(t, `, "host_limit": {"rate": "20/s"}`))
 	began := time.Now()

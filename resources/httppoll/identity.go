@@ -111,10 +111,10 @@ type hashedBody struct {
 
 // isRepeat reports whether a response can have no effect, because its bytes are known to have the recorded content. That
 // is never so if the spec uses a page for more than its changes, because those expressions also see status and headers.
-func (r *round) isRepeat(a *polling.Answer, sum [sha256.Size]byte) bool {
+func (r *round) isRepeat(resp *polling.Response, sum [sha256.Size]byte) bool {
 	s := r.spec
 	if s.Emit != emitChanged || s.Pagination.Type != paging.None || !s.Items.Empty() || !s.Cursor.Extract.Empty() || !s.Error.Empty() {
 		return false
 	}
-	return r.poller.lastBody == hashedBody{sum, a.Header.Get("Content-Type"), r.record.Reading}
+	return r.poller.lastBody == hashedBody{sum, resp.Header.Get("Content-Type"), r.record.Reading}
 }

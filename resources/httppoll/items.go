@@ -45,7 +45,7 @@ func (s *spec) checkEmptyPage(p *page, w *paging.Pager) error {
 	if p.blank || !s.Error.Empty() || len(p.Items) > 0 && !p.lacksList {
 		return nil
 	}
-	if err := w.CheckEmptyPage(paging.Page{Answer: p.source, Data: p.Data}, !p.lacksList, s.Items.String()); err != nil {
+	if err := w.CheckEmptyPage(paging.Page{Response: p.source, Data: p.Data}, !p.lacksList, s.Items.String()); err != nil {
 		return fmt.Errorf("page %d: %w", p.Page, err)
 	}
 	return nil

@@ -48,12 +48,12 @@ type rig struct {
 
 func newRig(t testing.TB) *rig {
 	t.Helper()
-	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints(), RequestTimeout: testTimeout})
+	store, batcher := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints(), RequestTimeout: testTimeout})
 	r := &rig{t: t, store: store, keys: map[*poller]cluster.Key{}, count: metertest.New(), shown: map[string]cluster.Condition{}}
 	c := kindenv.Offline()
-	c.Guard.AllowLoopback, c.Book, c.Meter, c.Stdout, c.Agent = true, book, r.count.Meter, r, "drm/test"
+	c.Guard.AllowLoopback, c.Batcher, c.Meter, c.Stdout, c.Agent = true, batcher, r.count.Meter, r, "drm/test"
 	r.Runner = New(kindenv.New(c))
-	t.Cleanup(r.env.Clients.Close)
+	t.Cleanup(r.env.HTTP.Close)
 	return r
 }
 
@@ -132,7 +132,7 @@ func pollOnce(h *poller) error { return h.loop.Poll(h.poll) }
 
 // endCooldown ends the wait after a 429.
 func (r *rig) endCooldown(h *poller) {
-	r.env.Budgets.Cooldowns.End(httpx.HostOf(h.spec.URL.Outline), h.feed.Tokens.Secrets.HashCredentials())
+	r.env.ConnectLimiter.Cooldowns.End(httpx.HostOf(h.spec.URL.Outline), h.feed.Tokens.Secrets.HashCredentials())
 }
 
 // expectState checks the state of a resource and that its error contains wantText.

@@ -67,7 +67,7 @@ type page struct {
 	blank bool              // the body is empty or null, which some servers use for "nothing new"
 	sum   [sha256.Size]byte // hash of the raw body
 
-	source   *polling.Answer
+	source   *polling.Response
 	original *expr.Original // nil if the body is not JSON
 	table    *table         // nil if the body is not CSV
 	guesses  guesses
@@ -84,14 +84,14 @@ type page struct {
 }
 
 // newPage returns the page of a response, not yet parsed. It returns a page also with the error of decodeBody.
-func (s *spec) newPage(a *polling.Answer) (p *page, err error) {
-	p = &page{source: a}
-	contentType := a.Header.Get("Content-Type")
-	p.body, err = s.decodeBody(a.Body, contentType)
+func (s *spec) newPage(resp *polling.Response) (p *page, err error) {
+	p = &page{source: resp}
+	contentType := resp.Header.Get("Content-Type")
+	p.body, err = s.decodeBody(resp.Body, contentType)
 	if err != nil && s.passesBytes(contentType) {
-		p.body, err = a.Body, nil
+		p.body, err = resp.Body, nil
 	}
-	p.Status, p.Headers = a.Status, a.Headers()
+	p.Status, p.Headers = resp.Status, resp.Headers()
 	inside := bytes.TrimSpace(p.body)
 	p.blank = len(inside) == 0 || string(inside) == "null"
 	if p.blank {
@@ -110,8 +110,8 @@ func (s *spec) passesBytes(contentType string) bool {
 
 // parsePage parses the response for the current page of w, whose body has the hash sum. It fails if the body is
 // malformed, or reports an error.
-func (s *spec) parsePage(a *polling.Answer, sum [sha256.Size]byte, w *paging.Pager) (*page, error) {
-	p, invalid := s.newPage(a)
+func (s *spec) parsePage(resp *polling.Response, sum [sha256.Size]byte, w *paging.Pager) (*page, error) {
+	p, invalid := s.newPage(resp)
 	p.sum, p.Page, p.Cursor = sum, w.Number, w.Cursor
 	p.Time, p.PollTime = w.StartedAt(), w.StartedAt()
 	p.overlaps = s.Pagination.Type == paging.ByToken && s.Pagination.Next.Uses("items") || w.IsRepeat(sum) // such a token may be inclusive
@@ -175,7 +175,7 @@ func (s *spec) evaluateError(p *page) error {
 		return nil // most responses lack the member that would hold an error
 	}
 	if text, ok := pipeline.FormatScalar(result); ok {
-		return fmt.Errorf("the response reports an error: %s", httpx.Words([]byte(text)))
+		return fmt.Errorf("the response reports an error: %s", httpx.ExtractServerMessage([]byte(text)))
 	}
 	return fmt.Errorf("the response reports an error%s", quoteBody(p.body))
 }

@@ -123,22 +123,22 @@ func (r *round) resumePass(from *bookmark, w *paging.Pager) {
 
 // fetchPage requests the current page of w. The page is nil if the response was a 304, a stream or a repeat.
 func (r *round) fetchPage(w *paging.Pager) (*page, error) {
-	a, err := r.request(w)
-	if err := r.spec.checkCursor(a, "", err); err != nil {
+	resp, err := r.request(w)
+	if err := r.spec.checkCursor(resp, "", err); err != nil {
 		return nil, err
 	}
-	r.requestedDelay = max(r.requestedDelay, a.Asked)
-	if r.unchanged = a.Unchanged; a.Unchanged || a.Streamed {
+	r.requestedDelay = max(r.requestedDelay, resp.RetryAfter)
+	if r.unchanged = resp.Unchanged; resp.Unchanged || resp.Streamed {
 		return nil, nil
 	}
 	if r.spec.Pagination.Type == paging.None { // with pagination, an unchanged first page proves nothing about the others
-		r.record.Validators = a.Validators
+		r.record.Validators = resp.Validators
 	}
-	sum := sha256.Sum256(a.Body)
-	if r.isRepeat(a, sum) {
+	sum := sha256.Sum256(resp.Body)
+	if r.isRepeat(resp, sum) {
 		return nil, nil
 	}
-	p, err := r.spec.parsePage(a, sum, w)
+	p, err := r.spec.parsePage(resp, sum, w)
 	for _, guess := range p.guesses {
 		r.poller.feed.Sample().Add(guess)
 	}
@@ -150,37 +150,37 @@ func (r *round) fetchPage(w *paging.Pager) (*page, error) {
 		err = r.out.identifyEntities(p)
 	}
 	if err != nil {
-		return nil, r.spec.newFailure(a, err)
+		return nil, r.spec.newFailure(resp, err)
 	}
 	return p, nil
 }
 
 // request requests the current page of w. If the response is a stream, it delivers the events until the stream ends.
-func (r *round) request(w *paging.Pager) (*polling.Answer, error) {
+func (r *round) request(w *paging.Pager) (*polling.Response, error) {
 	p := r.poller
 	p.stream.Finite = p.stream.Finite && r.record.Subject == p.store.record.Subject || r.spec.checkStreamFields() != nil
 	c := &connection{spec: r.spec, stream: p.stream, out: r.out, pager: w}
-	q := w.MakeQuestion(r.record.Validators)
-	q.LastID = stream.UsableID(r.record.EventID)
-	q.Events = func(events []stream.Event) error {
+	req := w.MakeRequest(r.record.Validators)
+	req.LastID = stream.UsableID(r.record.EventID)
+	req.Events = func(events []stream.Event) error {
 		p.warnOfUnnamedEvent(events)
 		return c.deliverEvents(events)
 	}
 	p.memory.Release() // of the previous page
-	a, err := p.loop.Ask(p.ctx, q)
+	resp, err := p.loop.Fetch(p.ctx, req)
 	if c.reportsError || errors.As(err, new(stream.ContentTypeError)) {
 		w.Token.Suspect(p.ctx)
 	}
 	if closeErr := c.close(); closeErr != nil {
 		return nil, closeErr
 	}
-	if err != nil || a.Streamed {
-		return a, err
+	if err != nil || resp.Streamed {
+		return resp, err
 	}
 	r.record.Stream, p.stream.Gap = streamRecord{}, nil
 	p.feed.SetHasPosition(true)
 	p.feed.SetReplays(true) // the next run finds out; see leftovers.go
-	return a, p.store.reportDiscarded()
+	return resp, p.store.reportDiscarded()
 }
 
 // checkShift returns an error if the list has shifted so far that the page of a bookmark has no known item.
@@ -307,5 +307,5 @@ func (s *spec) advancePager(w *paging.Pager, p *page) (more bool, err error) {
 	if s.isFalse(next) {
 		next = false
 	}
-	return w.Advance(paging.Page{Answer: p.source, Sum: p.sum, Data: p.Data, Items: len(p.Items), Next: next})
+	return w.Advance(paging.Page{Response: p.source, Sum: p.sum, Data: p.Data, Items: len(p.Items), Next: next})
 }

@@ -27,12 +27,12 @@ type round struct {
 	firstItems     string        // a hash of the items of the first page that this poll has read
 	hasAdvanced    bool          // a later page had others
 	isComplete     bool          // the pass has ended
-	requestedDelay time.Duration // see polling.Answer.Asked
+	requestedDelay time.Duration // see polling.Response.RetryAfter
 }
 
 func (p *poller) newRound(began time.Time) *round {
 	out := &delivery{spec: p.spec, feed: p.feed, store: p.store, memory: &p.memory, record: p.store.record, startedAt: began}
-	out.record.Last = polling.Last{At: began.UTC().Truncate(time.Second)}
+	out.record.LastPoll = polling.LastPoll{At: began.UTC().Truncate(time.Second)}
 	r := &round{poller: p, spec: p.spec, out: out, record: &out.record}
 	if p.store.record.PagesRead == 0 {
 		r.since = p.store.record.At
@@ -118,9 +118,9 @@ func (r *round) mayListMoreLeftovers() bool {
 }
 
 // newFailure returns the *pipeline.Failure for a response that can't be used.
-func (s *spec) newFailure(a *polling.Answer, err error) error {
+func (s *spec) newFailure(resp *polling.Response, err error) error {
 	return &pipeline.Failure{
-		State: control.StateBackingOff, MinDelay: a.Asked, Err: fmt.Errorf("poll %s: %w", s.RedactURL(a.URL.String()), err),
+		State: control.StateBackingOff, MinDelay: resp.RetryAfter, Err: fmt.Errorf("poll %s: %w", s.RedactURL(resp.URL.String()), err),
 	}
 }
 

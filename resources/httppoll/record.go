@@ -12,8 +12,8 @@ import (
 
 // record is the state that a poll stores for the next one, which may run on another node.
 type record struct {
-	polling.Last       // with a short interval, not necessarily of the latest poll
-	Spec         int64 `json:"spec"` // revision of the spec that the poll used
+	polling.LastPoll       // with a short interval, not necessarily of the latest poll
+	Spec             int64 `json:"spec"` // revision of the spec that the poll used
 	responseState
 	progress
 	polling.Validators

@@ -112,15 +112,15 @@ func (s *spec) listsItems() bool { return s.Emit == emitItems || s.Emit == emitD
 // checkDiff validates the fields that emit "diff" needs or can't use.
 func (s *spec) checkDiff() error {
 	if s.Emit != emitDiff {
-		return specs.WrongIf(s.MaxRemoval != control.DefaultMaxRemoval, "max_removal", `is given, but emit is not "diff"`)
+		return specs.InvalidIf(s.MaxRemoval != control.DefaultMaxRemoval, "max_removal", `is given, but emit is not "diff"`)
 	}
 	s.keyMembers = expr.ListNeededMembers("data", s.ID.String(), s.Filter.String())
 	return errors.Join(
 		paging.CheckMaxRemoval(s.MaxRemoval),
 		s.Sink.CheckNames(encodeRemoval("ID")),
-		specs.WrongIf(s.ID.Empty(), "id", `is missing; emit "diff" needs the key of an entity, such as "data.id"`),
-		specs.WrongIf(!s.Cursor.Extract.Empty(), "cursor", `is given, but emit "diff" needs the whole list in each poll; remove it, or set emit to "items"`),
-		specs.WrongIf(s.Dedupe != defaults().Dedupe, "dedupe", `is given, but emit "diff" remembers an entity for as long as it is listed; remove it`),
+		specs.InvalidIf(s.ID.Empty(), "id", `is missing; emit "diff" needs the key of an entity, such as "data.id"`),
+		specs.InvalidIf(!s.Cursor.Extract.Empty(), "cursor", `is given, but emit "diff" needs the whole list in each poll; remove it, or set emit to "items"`),
+		specs.InvalidIf(s.Dedupe != defaults().Dedupe, "dedupe", `is given, but emit "diff" remembers an entity for as long as it is listed; remove it`),
 	)
 }
 
@@ -130,20 +130,20 @@ func (s *spec) check() error {
 	return errors.Join(
 		s.Sink.Check(),
 		s.Control.Check(),
-		specs.WrongIf(s.Charset != "" && findEncoding(s.Charset) == nil, "charset",
+		specs.InvalidIf(s.Charset != "" && findEncoding(s.Charset) == nil, "charset",
 			fmt.Sprintf(`is %.50q, which is unknown; write a name such as "windows-1250", "shift_jis" or "utf-8"`, s.Charset)),
 		s.CSV.check(s.Format),
-		specs.WrongIf(s.SkipExisting && s.Emit == emitAlways && (s.Cursor.Extract.Empty() || pages != paging.None), "skip_existing",
+		specs.InvalidIf(s.SkipExisting && s.Emit == emitAlways && (s.Cursor.Extract.Empty() || pages != paging.None), "skip_existing",
 			`is given, but emit "always" cannot distinguish new data without a cursor, or with pagination; set emit to "items"`),
-		specs.WrongIf(s.ID.Uses("id"), "id", "uses the name id, which is its own result; write data.id for a member of the item"),
-		specs.WrongIf(!items && !s.ID.Empty() && !s.isStream(), "id", `is given, but emit is not "items" or "diff"`),
-		specs.WrongIf(s.Emit == emitChanged && !s.Items.Empty() && !s.isStream(), "items",
+		specs.InvalidIf(s.ID.Uses("id"), "id", "uses the name id, which is its own result; write data.id for a member of the item"),
+		specs.InvalidIf(!items && !s.ID.Empty() && !s.isStream(), "id", `is given, but emit is not "items" or "diff"`),
+		specs.InvalidIf(s.Emit == emitChanged && !s.Items.Empty() && !s.isStream(), "items",
 			`is given, but emit is "changed", which compares the whole body; set emit to "items" or "diff"`),
-		specs.WrongIf(s.Emit == emitChanged && pages != paging.None, "pagination.type",
+		specs.InvalidIf(s.Emit == emitChanged && pages != paging.None, "pagination.type",
 			`is given, but emit is "changed", which compares a single page; set emit to "items", "diff" or "always"`),
-		specs.WrongIf(pages == paging.ByPage && s.Pagination.Next.Empty() && !items && s.Items.Empty(), "pagination.next",
+		specs.InvalidIf(pages == paging.ByPage && s.Pagination.Next.Empty() && !items && s.Items.Empty(), "pagination.next",
 			`is missing, and so is items: one of them is needed to detect the last page`),
-		specs.WrongIf((s.Cursor.Param == "" && !s.requests.Uses("cursor")) != s.Cursor.Extract.Empty(), "cursor", "needs both param (or ${cursor} in url, query, headers or body) and extract, or neither"),
-		specs.WrongIf(s.Cursor.Extract.Empty() && s.Cursor.Initial != "", "cursor.initial", "is given without cursor.extract"),
+		specs.InvalidIf((s.Cursor.Param == "" && !s.requests.Uses("cursor")) != s.Cursor.Extract.Empty(), "cursor", "needs both param (or ${cursor} in url, query, headers or body) and extract, or neither"),
+		specs.InvalidIf(s.Cursor.Extract.Empty() && s.Cursor.Initial != "", "cursor.initial", "is given without cursor.extract"),
 	)
 }

@@ -29,7 +29,7 @@ const acceptedName = "accepted"
 type store struct {
 	spec     *spec
 	feed     *pipeline.Feed // nil during load
-	runState *state.Page
+	runState *state.RunState
 	held     context.Context // Claim.Held
 
 	// record is the stored record, plus changes that are not yet worth a write or that wait for the sink.
@@ -59,7 +59,7 @@ type queuedItem struct{ key, position uint64 }
 
 // load restores the record and the dedupe window from the previous holder's stored state. It discards the parts
 // that a changed spec invalidates, and everything if the state is of another account.
-func (s *store) load(book *state.Book, c cluster.Claim) error {
+func (s *store) load(batcher *state.Batcher, c cluster.Claim) error {
 	records, err := s.runState.Load(s.held)
 	if err != nil {
 		return err
@@ -92,7 +92,7 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 			}
 		}
 	}
-	switch disowned, err := stamp.Disowns(s.held, book, c.Key, s.record.Account); {
+	switch disowned, err := stamp.Disowns(s.held, batcher, c.Key, s.record.Account); {
 	case err != nil:
 		return err
 	case disowned:
@@ -110,7 +110,7 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 	if rev := c.SpecRev; s.record.Spec != rev {
 		// The spec was put again. The user expects a poll now, and different headers or credentials may change the
 		// response.
-		s.record.Spec, s.record.Last, s.record.Validators = rev, polling.Last{}, polling.Validators{}
+		s.record.Spec, s.record.LastPoll, s.record.Validators = rev, polling.LastPoll{}, polling.Validators{}
 	}
 	s.entities.epoch = c.Epoch
 	if s.spec.Emit == emitDiff { // changes may have been sent since, and the list may have returned to that ETag

@@ -43,12 +43,12 @@ func (s *spec) hashRequest() string {
 // checkStreamFields returns an error if the spec has fields that can't apply to a stream.
 func (s *spec) checkStreamFields() error {
 	return errors.Join(
-		specs.WrongIf(s.Pagination.Type != paging.None, "pagination", "has no effect on a stream"),
-		specs.WrongIf(s.Format == formatCSV, "format", `is "csv", which has no effect on a stream`),
-		specs.WrongIf(s.Charset != "", "charset", "has no effect on a stream"),
-		specs.WrongIf(s.Emit == emitDiff, "emit", `is "diff", which compares whole lists, and a stream has none`),
-		specs.WrongIf(s.SkipExisting, "skip_existing", "has no effect on a stream"),
-		specs.WrongIf(len(s.HashIgnore) > 0 && s.Emit != emitItems, "hash_ignore", `has no effect on a stream unless emit is "items"`),
+		specs.InvalidIf(s.Pagination.Type != paging.None, "pagination", "has no effect on a stream"),
+		specs.InvalidIf(s.Format == formatCSV, "format", `is "csv", which has no effect on a stream`),
+		specs.InvalidIf(s.Charset != "", "charset", "has no effect on a stream"),
+		specs.InvalidIf(s.Emit == emitDiff, "emit", `is "diff", which compares whole lists, and a stream has none`),
+		specs.InvalidIf(s.SkipExisting, "skip_existing", "has no effect on a stream"),
+		specs.InvalidIf(len(s.HashIgnore) > 0 && s.Emit != emitItems, "hash_ignore", `has no effect on a stream unless emit is "items"`),
 	)
 }
 
@@ -118,7 +118,7 @@ type connection struct {
 	timerErr  error
 }
 
-// deliverEvents serves polling.Question.Events. The position advances only when the sink has the events.
+// deliverEvents serves polling.Request.Events. The position advances only when the sink has the events.
 func (c *connection) deliverEvents(events []stream.Event) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -208,11 +208,11 @@ func (c *connection) queueEvent(e stream.Event) error {
 	feed.RecordMessage(c.stream.Watermark.ReadAt, e.ID, e.Data)
 	wasTrailing, position := c.out.record.Stream.IDs.Trailing, feed.Position()
 	id := c.identifyEvent(e)
-	a := &polling.Answer{URL: c.pager.URL(), Status: http.StatusOK, Body: e.Data}
-	if c.spec.Control.MatchBody(relink.Answer{Event: e.Name}, e.Data) {
+	resp := &polling.Response{URL: c.pager.URL(), Status: http.StatusOK, Body: e.Data}
+	if c.spec.Control.MatchBody(relink.Env{Event: e.Name}, e.Data) {
 		return &pipeline.Failure{State: control.StateAuthFailed, Retry: pipeline.RetryAuth, Err: fmt.Errorf("the server sent an event%s; %w", quoteBody(e.Data), relink.ErrDeclared)}
 	}
-	if err := c.spec.checkCursor(a, e.Name, nil); err != nil {
+	if err := c.spec.checkCursor(resp, e.Name, nil); err != nil {
 		return err
 	}
 	endTurn := func() {}
@@ -220,10 +220,10 @@ func (c *connection) queueEvent(e stream.Event) error {
 		endTurn = feed.AwaitParsing(e.Data)
 	}
 	defer endTurn()
-	p, value, err := c.parseEvent(a, e)
+	p, value, err := c.parseEvent(resp, e)
 	if refused := c.spec.evaluateError(p); refused != nil {
 		c.reportsError = true
-		return c.spec.newFailure(a, refused)
+		return c.spec.newFailure(resp, refused)
 	}
 	switch {
 	case err != nil:
@@ -276,10 +276,10 @@ func (c *connection) extractCursor(p *page) {
 }
 
 // parseEvent returns an event as a page, and its parsed data. The page has ids if its items are to be deduplicated.
-func (c *connection) parseEvent(a *polling.Answer, e stream.Event) (p *page, value any, err error) {
+func (c *connection) parseEvent(resp *polling.Response, e stream.Event) (p *page, value any, err error) {
 	s := c.spec
-	p = &page{source: a, body: e.Data}
-	p.Status, p.Page, p.Cursor, p.Event = a.Status, 1, c.out.record.Cursor, e.Name
+	p = &page{source: resp, body: e.Data}
+	p.Status, p.Page, p.Cursor, p.Event = resp.Status, 1, c.out.record.Cursor, e.Name
 	p.Time, p.PollTime = c.pager.StartedAt(), c.pager.StartedAt()
 	switch {
 	case !s.needsParsedBody():

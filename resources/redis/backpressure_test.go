@@ -30,7 +30,7 @@ func (v *gatedStdout) release() { v.once.Do(func() { close(v.open) }) }
 // blockStdout makes the node's output block until the test releases it.
 func blockStdout(n *node) *gatedStdout {
 	v := &gatedStdout{node: n, gates: make(chan chan struct{}), open: make(chan struct{})}
-	n.runner = n.newRunner(n.runner.env.Book, func(b []byte) {
+	n.runner = n.newRunner(n.runner.env.Batcher, func(b []byte) {
 		gate := make(chan struct{})
 		select {
 		case v.gates <- gate:

@@ -41,7 +41,7 @@ type cursor struct {
 	account     control.Stamp
 	discarded   string // why an earlier cursor was given up, until the sink has the gap for that
 	gapAt       uint64 // the position of that gap; 0 until it is queued
-	runState    *state.Page
+	runState    *state.RunState
 	out         *pipeline.Feed
 	at          entryID
 	added       int64 // entries ever added up to and including at, or unknownCount
@@ -61,7 +61,7 @@ type streamPlace struct {
 
 // load reads the cursor that a previous holder stored. If there is none for this stream and account, c stays
 // uninitialized.
-func (c *cursor) load(ctx context.Context, book *state.Book, resource cluster.Key) error {
+func (c *cursor) load(ctx context.Context, batcher *state.Batcher, resource cluster.Key) error {
 	records, err := c.runState.Load(ctx)
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func (c *cursor) load(ctx context.Context, book *state.Book, resource cluster.Ke
 		if err := json.Unmarshal(r.Value, &k); err != nil {
 			return fmt.Errorf("read cursor: %w", err)
 		}
-		switch disowned, err := c.account.Disowns(ctx, book, resource, k.Account); {
+		switch disowned, err := c.account.Disowns(ctx, batcher, resource, k.Account); {
 		case err != nil:
 			return err
 		case disowned:

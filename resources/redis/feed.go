@@ -41,7 +41,7 @@ type feed struct {
 // newFeed parses the claim's spec and returns a feed with an open pipeline.
 func (r *Runner) newFeed(ctx context.Context, c cluster.Claim) (*feed, error) {
 	spec, err := readSpec(c.Spec)
-	if err != nil && !cluster.IsOverlooked(err) {
+	if err != nil && !cluster.IsTolerated(err) {
 		return nil, err
 	}
 	config := pipeline.Config{Sink: spec.Sink, Notify: spec.Notify, EmitGaps: spec.EmitGaps, Address: slog.String("server", spec.Target.String())}

@@ -43,13 +43,13 @@ type node struct {
 	lines map[string]chan map[string]any // events written to standard output, by source
 }
 
-func newNode(t *testing.T, book *state.Book) *node {
+func newNode(t *testing.T, batcher *state.Batcher) *node {
 	t.Helper()
 	n := &node{t: t, count: metertest.New(), lines: map[string]chan map[string]any{}}
-	if book == nil {
-		book = statetest.Run(t, state.EmptyStore{})
+	if batcher == nil {
+		batcher = statetest.Run(t, state.EmptyStore{})
 	}
-	n.runner = n.newRunner(book, n.write)
+	n.runner = n.newRunner(batcher, n.write)
 	return n
 }
 
@@ -61,9 +61,9 @@ func (w writerFunc) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (n *node) newRunner(book *state.Book, stdout writerFunc) *Runner {
+func (n *node) newRunner(batcher *state.Batcher, stdout writerFunc) *Runner {
 	c := kindenv.Offline()
-	c.Guard.AllowLoopback, c.Book, c.Meter, c.Stdout = true, book, n.count.Meter, stdout
+	c.Guard.AllowLoopback, c.Batcher, c.Meter, c.Stdout = true, batcher, n.count.Meter, stdout
 	env := kindenv.New(c)
 	n.t.Cleanup(func() {
 		if err := env.Sinks.Close(context.Background()); err != nil {

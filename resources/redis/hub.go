@@ -21,7 +21,7 @@ import (
 
 // hubKey identifies a hub. Resources with equal keys share a connection. It contains secrets and must not be printed.
 type hubKey struct {
-	place       redisconn.Place
+	connKey     redisconn.ConnKey
 	addr        string // a cluster member named by a redirect; empty for the server in place
 	dialTimeout cluster.Duration
 	ping        pingSpec
@@ -34,7 +34,7 @@ type hubKey struct {
 // is empty.
 func hubKeyOf(f *feed, addr string) hubKey {
 	s := hubKey{
-		place: f.spec.Place(), addr: addr, dialTimeout: f.spec.DialTimeout,
+		connKey: f.spec.ConnKey(), addr: addr, dialTimeout: f.spec.DialTimeout,
 		ping: f.spec.Ping, reconnect: f.spec.Reconnect, limit: f.spec.ConnectLimit,
 	}
 	if !f.spec.ShareConnection {
@@ -76,7 +76,7 @@ func (f *feed) newHub(key hubKey) *hub {
 	}
 	h.connector = pipeline.Connector{
 		Env: f.env, Servers: &f.servers, Key: cluster.Key{Kind: Kind}, Reporter: h, Gauge: pipeline.NewGauge(&f.env.Meter, Kind),
-		Backoff: h.reconnect.Pauses(f.connector.Backoff.Failures),
+		Backoff: h.reconnect.Delays(f.connector.Backoff.Failures),
 	}
 	go h.run(ctx)
 	return h

@@ -93,7 +93,7 @@ func (f *feed) connectOnce(connCtx context.Context, at redirect, use func(*ownCo
 		defer context.AfterFunc(connCtx, func() { _ = conn.Close() })()
 		conn.SetLimits(f.spec.limits())
 		err := use(&ownConn{Conn: conn, asking: at.asking})
-		to.addr, to.asking = redisconn.Elsewhere(err, conn.Addr)
+		to.addr, to.asking = redisconn.ParseRedirect(err, conn.Addr)
 		return err
 	})
 	return cause, to

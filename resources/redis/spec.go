@@ -119,11 +119,11 @@ func (s *spec) checkMode() error {
 		case field.wanted && !field.given:
 			missing = field.name
 		case field.given && !field.wanted: // report this first: most likely the mode was forgotten
-			return specs.Wrong(field.name, fmt.Sprintf("is set, but mode %q does not use it; remove it, or set mode", s.Mode))
+			return specs.Invalid(field.name, fmt.Sprintf("is set, but mode %q does not use it; remove it, or set mode", s.Mode))
 		}
 	}
 	if missing != "" {
-		return specs.Wrong(missing, fmt.Sprintf("is missing; mode %q needs it", s.Mode))
+		return specs.Invalid(missing, fmt.Sprintf("is missing; mode %q needs it", s.Mode))
 	}
 	switch s.Mode {
 	case modeStream:
@@ -143,9 +143,9 @@ func checkNames(field string, names []string) error {
 	for i, name := range names {
 		at := fmt.Sprintf("%s[%d]", field, i)
 		wrong = append(wrong,
-			specs.WrongIf(name == "", at, "is empty"),
-			specs.WrongIf(name != "" && seen[name], at, "is a duplicate; remove it"),
-			specs.WrongIf(len(name) > maxNameLen, at, fmt.Sprintf("has %d bytes; the maximum is %d", len(name), maxNameLen)))
+			specs.InvalidIf(name == "", at, "is empty"),
+			specs.InvalidIf(name != "" && seen[name], at, "is a duplicate; remove it"),
+			specs.InvalidIf(len(name) > maxNameLen, at, fmt.Sprintf("has %d bytes; the maximum is %d", len(name), maxNameLen)))
 		seen[name] = true
 	}
 	return errors.Join(wrong...)
@@ -154,16 +154,16 @@ func checkNames(field string, names []string) error {
 func (s *streamSpec) check() error {
 	_, err := parseEntryID(s.Start)
 	return errors.Join(
-		specs.WrongIf(s.Key == "", "stream.key", "is missing; it is the key of the stream"),
-		specs.WrongIf(s.Start != startNew && err != nil, "stream.start",
+		specs.InvalidIf(s.Key == "", "stream.key", "is missing; it is the key of the stream"),
+		specs.InvalidIf(s.Start != startNew && err != nil, "stream.start",
 			fmt.Sprintf(`is %q; use "$" (new entries only), "0" (all entries) or the ID of an entry`, s.Start)),
 	)
 }
 
 func (l *listSpec) check() error {
 	return errors.Join(
-		specs.WrongIf(l.Key == "", "list.key", "is missing; it is the key of the list"),
-		specs.WrongIf(l.Key != "" && l.Processing == l.Key, "list.processing", "is the same as list.key; use another name, or remove it"),
+		specs.InvalidIf(l.Key == "", "list.key", "is missing; it is the key of the list"),
+		specs.InvalidIf(l.Key != "" && l.Processing == l.Key, "list.processing", "is the same as list.key; use another name, or remove it"),
 	)
 }
 
@@ -172,11 +172,11 @@ func (s *spec) check() error {
 	return errors.Join(
 		s.Sink.Check(),
 		s.Reconnect.Check(),
-		specs.WrongIf(s.Buffer.MaxBytes > 0 && s.Buffer.MaxBytes < s.MaxPayload, "buffer.max_bytes",
+		specs.InvalidIf(s.Buffer.MaxBytes > 0 && s.Buffer.MaxBytes < s.MaxPayload, "buffer.max_bytes",
 			fmt.Sprintf("has no room for one message of %d bytes; raise it, or lower max_payload", s.MaxPayload)),
-		specs.WrongIf(s.Buffer.OnFull == sink.FullDisconnect, "buffer.on_full",
+		specs.InvalidIf(s.Buffer.OnFull == sink.FullDisconnect, "buffer.on_full",
 			`is "disconnect", which is for a websocket; it must be "drop_oldest", "drop_newest" or "block"`),
-		specs.WrongIf(s.Buffer.OnFull == sink.FullBlock && s.ShareConnection && !s.isPullMode(), "buffer.on_full",
+		specs.InvalidIf(s.Buffer.OnFull == sink.FullBlock && s.ShareConnection && !s.isPullMode(), "buffer.on_full",
 			`is "block", which would block all other resources on the connection; set share_connection to false`),
 	)
 }

@@ -85,8 +85,8 @@ func TestReconnectJitter(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	pauses := s.Reconnect.Pauses(1)
-	if got := pipeline.ClassifyError(io.EOF).NextDelay(&pauses); got != 16*time.Second {
+	delays := s.Reconnect.Delays(1)
+	if got := pipeline.ClassifyError(io.EOF).NextDelay(&delays); got != 16*time.Second {
 		t.Errorf("the second pause is %s, want 16s", got)
 	}
 }

@@ -15,11 +15,11 @@ import (
 // runStream reads the stream from the stored cursor until the run ends. It returns the cause of the run's context, or
 // an error of the state store, which reconnecting cannot fix.
 func (f *feed) runStream(stamp control.Stamp) error {
-	runState := f.env.Book.Page(f.claim)
+	runState := f.env.Batcher.Open(f.claim)
 	defer runState.Close()
 	f.out.ShowTrying(control.StateConnecting, nil)
 	c := &cursor{key: f.spec.Stream.Key, account: stamp, runState: runState, out: f.out, added: unknownCount}
-	if err := c.load(f.ctx, f.env.Book, f.claim.Key); err != nil {
+	if err := c.load(f.ctx, f.env.Batcher, f.claim.Key); err != nil {
 		return cmp.Or(fence.Cause(f.ctx), err)
 	}
 	writeCtx, cancel := f.shutdownContext()

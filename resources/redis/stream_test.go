@@ -447,7 +447,7 @@ func TestStreamLingers(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
 	var writes atomic.Int64
-	w.node.runner = w.node.newRunner(w.node.runner.env.Book, func(b []byte) {
+	w.node.runner = w.node.newRunner(w.node.runner.env.Batcher, func(b []byte) {
 		writes.Add(1)
 		w.node.write(b)
 	})
@@ -477,7 +477,7 @@ func TestRepeatedFields(t *testing.T) {
 	}
 }
 
-// streamFixture is a Redis server, an etcd and a node with a state book.
+// streamFixture is a Redis server, an etcd and a node with a state.Batcher.
 type streamFixture struct {
 	*redistest.Server
 	t           *testing.T
@@ -489,8 +489,8 @@ type streamFixture struct {
 func newStreamFixture(t *testing.T, args ...string) *streamFixture {
 	t.Helper()
 	s := redistest.Start(t, args...)
-	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints(), FreshEvery: 50 * time.Millisecond, RequestTimeout: 30 * time.Second})
-	return &streamFixture{Server: s, t: t, store: store, node: newNode(t, book)}
+	store, batcher := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints(), FreshEvery: 50 * time.Millisecond, RequestTimeout: 30 * time.Second})
+	return &streamFixture{Server: s, t: t, store: store, node: newNode(t, batcher)}
 }
 
 // newClaim writes a claim with a new epoch to etcd, and returns an option that runs a resource under it.

@@ -55,7 +55,7 @@ const (
 // runSubscriptions subscribes to the spec's channels or patterns, and retries refused ones, until the run ends.
 func (f *feed) runSubscriptions() error {
 	var before *sink.Gap
-	footprint.Apart(func() { before = f.out.FindGapBefore(f.claim) }) // a request to etcd needs a large stack
+	footprint.RunOnTemporaryStack(func() { before = f.out.FindGapBefore(f.claim) }) // a request to etcd needs a large stack
 	for _, name := range f.spec.names() {
 		s := &subscription{feed: f, topic: topic{f.spec.Mode, name}}
 		if before != nil {
@@ -136,7 +136,7 @@ func (f *feed) handleRefusals() {
 	for s, err := range refused {
 		from := s.hub.Value.serverAddr()
 		s.leaveHub()
-		if addr, moved := redisconn.Moved(err, from); moved && s.redirects < maxRedirects {
+		if addr, moved := redisconn.ParseMoved(err, from); moved && s.redirects < maxRedirects {
 			s.redirects++
 			s.joinHub(addr)
 			continue

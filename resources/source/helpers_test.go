@@ -35,13 +35,13 @@ type rig struct {
 func newRig(t testing.TB) *rig {
 	t.Helper()
 	endpoints := etcdtest.Start(t).Endpoints()
-	store, book := statetest.Open(t, lease.Config{Endpoints: endpoints, RequestTimeout: time.Minute})
+	store, batcher := statetest.Open(t, lease.Config{Endpoints: endpoints, RequestTimeout: time.Minute})
 	r := &rig{t: t, store: store, endpoints: endpoints, shown: map[string]cluster.Condition{}, count: metertest.New()}
 	c := kindenv.Offline()
-	c.Guard.AllowLoopback, c.Book = true, book
+	c.Guard.AllowLoopback, c.Batcher = true, batcher
 	c.Meter = r.count.Meter
 	r.Runner = newRunner(c, websocket.Kind, "webhook")
-	t.Cleanup(r.env.Clients.Close)
+	t.Cleanup(r.env.HTTP.Close)
 	return r
 }
 

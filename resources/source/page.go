@@ -20,18 +20,18 @@ const expectedList = `expected {"data": […]} (see items and format)`
 // page is a parsed response.
 type page struct {
 	env    pageEnv
-	answer *polling.Answer
+	resp   *polling.Response
 	isNull bool // the list is null
 }
 
 // parsePage parses the response for the page with the given number. It fails if the page as a whole can't be trusted.
 // Entries are parsed only when they are used.
-func (s *spec) parsePage(a *polling.Answer, number int) (*page, error) {
-	p := &page{answer: a, env: pageEnv{Status: a.Status, Headers: a.Headers(), Page: number}}
-	if a.Status == http.StatusNoContent && number > 1 {
+func (s *spec) parsePage(resp *polling.Response, number int) (*page, error) {
+	p := &page{resp: resp, env: pageEnv{Status: resp.Status, Headers: resp.Headers(), Page: number}}
+	if resp.Status == http.StatusNoContent && number > 1 {
 		return p, nil
 	}
-	body, err := text.UTF8(a.Body)
+	body, err := text.UTF8(resp.Body)
 	if err != nil {
 		return nil, fmt.Errorf("read list: the body %w", err)
 	}
@@ -103,7 +103,7 @@ func (s *spec) selectList(env pageEnv) (any, error) {
 
 // evaluateNext returns the result of pagination.next, or nil.
 func (s *spec) evaluateNext(p *page) (next any, err error) {
-	if !s.Pagination.Next.Empty() && p.answer.Status != http.StatusNoContent {
+	if !s.Pagination.Next.Empty() && p.resp.Status != http.StatusNoContent {
 		if next, err = s.Pagination.Next.Eval(p.env); err != nil {
 			err = fmt.Errorf("evaluate pagination.next: %w", err)
 		}

@@ -39,7 +39,7 @@ type pass struct {
 // readList returns a pass that is finished, or has read pagesPerPoll more pages. If mayRepeat is set, it returns nil for
 // a list without pagination that is the same as last time.
 func (rc *reconciler) readList(began time.Time, mayRepeat bool) (list *pass, err error) {
-	list, rc.interrupted, rc.outcome.Asked = rc.interrupted, nil, 0
+	list, rc.interrupted, rc.outcome.RetryAfter = rc.interrupted, nil, 0
 	if list == nil {
 		list = &pass{desired: desiredSet{specs: map[cluster.Key]desiredSpec{}}}
 		list.pager, err = rc.spec.requests.Begin("", began, rc.tokens.Secrets)
@@ -78,32 +78,32 @@ func (rc *reconciler) readPage(list *pass, mayRepeat bool) (more bool, err error
 	if mayRepeat {
 		v = rc.validators
 	}
-	a, err := rc.loop.Ask(rc.ctx, list.pager.MakeQuestion(v))
+	resp, err := rc.loop.Fetch(rc.ctx, list.pager.MakeRequest(v))
 	if err != nil {
 		return false, err
 	}
-	rc.outcome.Asked = max(rc.outcome.Asked, a.Asked)
-	bodySum := sha256.Sum256(a.Body)
-	sum := digestOf(fmt.Append(nil, list.sum, bodySum, paging.HasNextLink(a)))
-	if a.Unchanged || mayRepeat && sum == rc.sum {
+	rc.outcome.RetryAfter = max(rc.outcome.RetryAfter, resp.RetryAfter)
+	bodySum := sha256.Sum256(resp.Body)
+	sum := digestOf(fmt.Append(nil, list.sum, bodySum, paging.HasNextLink(resp)))
+	if resp.Unchanged || mayRepeat && sum == rc.sum {
 		return false, nil
 	}
-	if more, err = list.addPage(rc.spec, a, bodySum); err != nil {
+	if more, err = list.addPage(rc.spec, resp, bodySum); err != nil {
 		list.pager.Token.Suspect(rc.ctx) // the body may say that the session has ended
 		return false, rc.newFailure("poll "+httpx.RedactURL(rc.spec.URL.Outline), err)
 	}
-	list.sum, list.validators, list.failures = sum, a.Validators, 0
+	list.sum, list.validators, list.failures = sum, resp.Validators, 0
 	return more, nil
 }
 
 // addPage adds the entries in a response, whose body has the hash sum, and reports whether another page is to be read.
 // After an error, the pass is unchanged.
-func (l *pass) addPage(s *spec, a *polling.Answer, sum [sha256.Size]byte) (more bool, err error) {
-	p, err := s.parsePage(a, l.pager.Number)
+func (l *pass) addPage(s *spec, resp *polling.Response, sum [sha256.Size]byte) (more bool, err error) {
+	p, err := s.parsePage(resp, l.pager.Number)
 	if err != nil {
 		return false, err
 	}
-	current := paging.Page{Answer: a, Sum: sum, Data: p.env.Data, Items: len(p.env.Items)}
+	current := paging.Page{Response: resp, Sum: sum, Data: p.env.Data, Items: len(p.env.Items)}
 	if current.Items == 0 {
 		err = l.pager.CheckEmptyPage(current, !p.isNull, s.Items.String())
 	}

@@ -83,7 +83,7 @@ func (rc *reconciler) listResources(owned map[cluster.Key]control.Mark, visit fu
 	}
 	for kind, prefix := range prefixes {
 		root := cluster.ResourcePath(cluster.Key{Kind: kind})
-		err := rc.env.Book.Store().List(rc.ctx, lease.Range{Below: root + prefix}, func(b cluster.Batch) error {
+		err := rc.env.Batcher.Store().List(rc.ctx, lease.Range{Below: root + prefix}, func(b cluster.Batch) error {
 			for _, r := range b.Records {
 				visit(cluster.Key{Kind: kind, ID: r.Path[len(root):]}, r)
 			}
@@ -155,7 +155,7 @@ func (rc *reconciler) makePlan(list *pass, owner ownership) (*plan, error) {
 	for i := range p.remove {
 		marks[i] = &p.remove[i].Also
 	}
-	return p, control.LinkPruneMarks(rc.ctx, rc.env.Book.Store().Read, marks)
+	return p, control.LinkPruneMarks(rc.ctx, rc.env.Batcher.Store().Read, marks)
 }
 
 // addResource adds the edit or the problem of one resource to the plan. listed is zero if the resource is not listed.

@@ -98,7 +98,7 @@ func TestHoldersEndAtAnyPoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer watched.Close()
-	rig.env.Book = state.New(watched, state.Options{})
+	rig.env.Batcher = state.New(watched, state.Options{})
 	ended := 0
 	for round := range 12 {
 		var entries []string

@@ -28,7 +28,7 @@ type reconciler struct {
 	claim    cluster.Claim // with Spec cleared
 	spec     *spec
 	loop     *polling.Loop
-	runState *state.Page
+	runState *state.RunState
 
 	notices *notice.Watcher
 	tokens  *tokens.Cache
@@ -48,17 +48,17 @@ type reconciler struct {
 // newReconciler decodes the claim's spec and prepares the poll loop.
 func (r *Runner) newReconciler(ctx context.Context, c cluster.Claim) (*reconciler, error) {
 	s, err := r.readSpec(c.Spec)
-	if err != nil && !cluster.IsOverlooked(err) {
+	if err != nil && !cluster.IsTolerated(err) {
 		return nil, cluster.Permanent(err)
 	}
-	h := &reconciler{Runner: r, ctx: ctx, claim: c, spec: s, runState: r.env.Book.Page(c)}
+	h := &reconciler{Runner: r, ctx: ctx, claim: c, spec: s, runState: r.env.Batcher.Open(c)}
 	h.claim.Spec, h.claim.Past = nil, nil // no longer needed
 	h.removals = paging.Removals[cluster.Key]{Max: s.MaxRemoval, PageType: s.Pagination.Type, Owner: "source", Noun: "resources"}
 	h.memory = footprint.NewReservation()
 	h.notices = r.env.Notices.Watch(ctx, &c, s.Notify)
-	h.tokens = tokens.NewCache(ctx, r.env.Book, c)
+	h.tokens = tokens.NewCache(ctx, r.env.Batcher, c)
 	h.tokens.Rules, h.tokens.OnCheck = s.Control, func(_, refusal error) { h.notices.SetRefusal(refusal) }
-	h.loop = polling.NewLoop(ctx, r.env, &s.Spec, c, h.tokens, polling.Last{}, &stream.Stream{Options: new(stream.Defaults()), Memory: &h.memory})
+	h.loop = polling.NewLoop(ctx, r.env, &s.Spec, c, h.tokens, polling.LastPoll{}, &stream.Stream{Options: new(stream.Defaults()), Memory: &h.memory})
 	return h, nil
 }
 
@@ -90,7 +90,7 @@ func (rc *reconciler) poll(began time.Time) (polling.Outcome, error) {
 
 // newFailure wraps the error of an action as a retryable poll failure.
 func (rc *reconciler) newFailure(action string, err error) error {
-	return &pipeline.Failure{State: control.StateBackingOff, MinDelay: rc.outcome.Asked, Err: fmt.Errorf("%s: %w", action, err)}
+	return &pipeline.Failure{State: control.StateBackingOff, MinDelay: rc.outcome.RetryAfter, Err: fmt.Errorf("%s: %w", action, err)}
 }
 
 // reconcile plans and applies the edits for a finished pass, and returns the plan with the problems that prevented

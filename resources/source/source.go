@@ -72,7 +72,7 @@ func (r *Runner) Check(raw json.RawMessage) error {
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	var h *reconciler
 	var err error
-	footprint.Apart(func() { h, err = r.newReconciler(ctx, c) })
+	footprint.RunOnTemporaryStack(func() { h, err = r.newReconciler(ctx, c) })
 	if err != nil {
 		return err
 	}

@@ -288,8 +288,8 @@ func TestSpecErrors(t *testing.T) {
 		`"kind": "websocket", "url": "http://x.example/"`:         "given twice",
 	} {
 		err := r.Check([]byte(`{"url": "https://api.example.com/", ` + fields + `}`))
-		var wrong *specs.SpecError
-		if !errors.As(err, &wrong) || !strings.Contains(err.Error(), wantText) {
+		var invalid *specs.Error
+		if !errors.As(err, &invalid) || !strings.Contains(err.Error(), wantText) {
 			t.Errorf("%s: %v; want %s", fields, err, wantText)
 		}
 	}
@@ -306,7 +306,7 @@ func TestAListOfSomethingElse(t *testing.T) {
 		return m.HeapAlloc
 	}
 	before := held()
-	p, err := new(spec).parsePage(&polling.Answer{Body: body}, 1)
+	p, err := new(spec).parsePage(&polling.Response{Body: body}, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -329,7 +329,7 @@ func TestEntriesOfOnePageAreLimited(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := s.parsePage(&polling.Answer{Body: []byte("{}")}, 1)
+	p, err := s.parsePage(&polling.Response{Body: []byte("{}")}, 1)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -90,8 +90,8 @@ func (s *spec) checkRequest() error {
 	err := s.Pagination.Compile(&s.requests)
 	endsEarly := s.Pagination.Type == paging.ByPage && s.Pagination.Next.Empty() && strings.Contains(s.Items.String(), "filter")
 	return errors.Join(bodyErr, err,
-		specs.WrongIf(s.requests.Uses("cursor"), "", "has a placeholder with cursor, which a source lacks; the token of a page is next"),
-		specs.WrongIf(endsEarly, "pagination.next",
+		specs.InvalidIf(s.requests.Uses("cursor"), "", "has a placeholder with cursor, which a source lacks; the token of a page is next"),
+		specs.InvalidIf(endsEarly, "pagination.next",
 			`is missing, so a page on which items filters out every entry would end the list; set a condition such as "len(data.results) > 0"`),
 	)
 }
@@ -101,17 +101,17 @@ func (s *spec) check(kinds []string) error {
 	var kind error
 	switch known := strings.Join(kinds, ", "); {
 	case s.Kind == "":
-		kind = specs.Wrong("kind", "is missing; set the kind of the listed resources, such as "+known)
+		kind = specs.Invalid("kind", "is missing; set the kind of the listed resources, such as "+known)
 	case s.Kind == Kind:
-		kind = specs.Wrong("kind", `is "source": a source can't list sources, because they could form a cycle`)
+		kind = specs.Invalid("kind", `is "source": a source can't list sources, because they could form a cycle`)
 	case !slices.Contains(kinds, s.Kind):
-		kind = specs.Wrong("kind", fmt.Sprintf("is %q; the known kinds are %s", s.Kind, known))
+		kind = specs.Invalid("kind", fmt.Sprintf("is %q; the known kinds are %s", s.Kind, known))
 	}
 	return errors.Join(
 		kind,
 		s.Control.Check(),
-		specs.WrongIf(s.Prefix != "" && cluster.CheckID(s.Prefix+"x") != nil, "prefix", "is not valid in an id; use letters, digits and . _ - ~ : @ + ="),
+		specs.InvalidIf(s.Prefix != "" && cluster.CheckID(s.Prefix+"x") != nil, "prefix", "is not valid in an id; use letters, digits and . _ - ~ : @ + ="),
 		paging.CheckMaxRemoval(s.MaxRemoval),
-		specs.WrongIf(s.Format == formatLines && !s.Items.Empty(), "items", `is given, but format is "jsonl", where each line is an entry`),
+		specs.InvalidIf(s.Format == formatLines && !s.Items.Empty(), "items", `is given, but format is "jsonl", where each line is an entry`),
 	)
 }

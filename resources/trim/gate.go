@@ -37,7 +37,7 @@ type Gate struct {
 	limits    reading[limits]
 	sizes     reading[struct{}]
 	positions reading[*consumers] // nil if the read has failed
-	verdicts  reading[verdicts]
+	verdicts  reading[topicVerdicts]
 	overflow  overflow
 }
 
@@ -70,8 +70,8 @@ type limits struct {
 	space lease.Space
 }
 
-// verdicts is the result of judgeTopics.
-type verdicts struct {
+// topicVerdicts is the result of judgeTopics.
+type topicVerdicts struct {
 	positions *consumers
 	full      map[string]error // by topic
 }
@@ -82,7 +82,7 @@ func NewGate(log *eventlog.Log, store *lease.Store, maxBacklog int, logger *slog
 	g.limits = reading[limits]{read: g.readLimits, minAge: minReadInterval}
 	g.sizes = reading[struct{}]{read: g.readSizes, minAge: minReadInterval}
 	g.positions = reading[*consumers]{read: g.readPositions, minAge: minReadInterval, maxCost: time.Second}
-	g.verdicts = reading[verdicts]{read: g.judgeTopics, maxCost: 100 * time.Millisecond}
+	g.verdicts = reading[topicVerdicts]{read: g.judgeTopics, maxCost: 100 * time.Millisecond}
 	log.Slack.Provide(g.findSlack)
 	return g
 }
@@ -152,10 +152,10 @@ func (g *Gate) exceedsBacklog(topic string, after events.Position) bool {
 }
 
 // judgeTopics returns the topics that the budget or etcd's space closes. It reads only memory.
-func (g *Gate) judgeTopics(context.Context, verdicts) verdicts {
+func (g *Gate) judgeTopics(context.Context, topicVerdicts) topicVerdicts {
 	index, l, c := g.log.Inventory(), g.limits.getLast(), g.positions.getLast()
 	if c == nil {
-		return verdicts{}
+		return topicVerdicts{}
 	}
 	_, logBytes, _ := index.CountTotal()
 	budget := newBudget(l.spec, l.space, logBytes)
@@ -187,7 +187,7 @@ func (g *Gate) judgeTopics(context.Context, verdicts) verdicts {
 				"retry later, and see drm top for the slow webhooks, or raise %s", topic, topics[topic].sumNeeded(inEvents), remedies[u])
 		}
 	}
-	return verdicts{c, full}
+	return topicVerdicts{c, full}
 }
 
 func describeFullStore(space lease.Space, reservedFor string) error {
@@ -207,7 +207,7 @@ func (g *Gate) readLimits(ctx context.Context, last limits) limits {
 		next.spec = new(defaultSpec())
 	}
 	if err == nil && !found[0].Deleted {
-		if s, err := parseSpec(found[0].Value); err == nil || cluster.IsOverlooked(err) {
+		if s, err := parseSpec(found[0].Value); err == nil || cluster.IsTolerated(err) {
 			next.spec = s
 		}
 	}

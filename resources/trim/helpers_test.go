@@ -37,12 +37,12 @@ func newRig(t *testing.T, flags ...string) *rig {
 	t.Helper()
 	t.Parallel()
 	r := &rig{t: t, e: etcdtest.Start(t, flags...), count: metertest.New(), log: &strings.Builder{}, now: 1}
-	store, book := statetest.Open(t, lease.Config{Endpoints: r.e.Endpoints(), RequestTimeout: 30 * time.Second})
+	store, batcher := statetest.Open(t, lease.Config{Endpoints: r.e.Endpoints(), RequestTimeout: 30 * time.Second})
 	ctx, cancel := context.WithTimeout(context.Background(), long.Timeout())
 	t.Cleanup(cancel)
 	r.ctx, r.store = ctx, store
 	c := kindenv.Offline()
-	c.Etcd, c.Book, c.Topics, c.Log = store, book, openLog(t, store), slog.New(slog.NewTextHandler(r.log, nil))
+	c.Etcd, c.Batcher, c.Topics, c.Log = store, batcher, openLog(t, store), slog.New(slog.NewTextHandler(r.log, nil))
 	c.Meter = r.count.Meter
 	r.runner = New(kindenv.New(c))
 	r.runner.clock = func() cluster.Instant { return r.now }

@@ -48,7 +48,7 @@ func (r *rig) expireEvents(h *trimmer, list []candidate) {
 // expectLost checks the losses that an operator sees for a webhook.
 func (r *rig) expectLost(id string, unread, unsettled int) {
 	r.t.Helper()
-	d, err := webhook.NewOperator(r.store).Look(r.ctx, id)
+	d, err := webhook.NewOperator(r.store).ReadDeliveries(r.ctx, id)
 	if err != nil || (d.Lost != nil) != (unread+unsettled > 0) || d.Lost != nil && (d.Lost.Events != unread || d.Lost.Unsettled != unsettled) {
 		r.t.Errorf("%s has lost %v (%v); want %d unread and %d unsettled events", id, d.Lost, err, unread, unsettled)
 	}

@@ -131,7 +131,7 @@ func TestSweepWithTheRoleOfNodes(t *testing.T) {
 		r.requireSuccess(c.UserGrantRole(r.ctx, name, name))
 	}
 	r.requireSuccess(c.AuthEnable(r.ctx))
-	r.store, r.runner.env.Book = statetest.Open(t, lease.Config{Endpoints: r.e.Endpoints(), RequestTimeout: time.Minute, User: "drm", Password: "mock"})
+	r.store, r.runner.env.Batcher = statetest.Open(t, lease.Config{Endpoints: r.e.Endpoints(), RequestTimeout: time.Minute, User: "drm", Password: "mock"})
 	r.runner.env.Etcd = r.store
 
 	r.grantEventLease("/drm/", 5, eventlog.MaxRetention)

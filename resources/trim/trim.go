@@ -59,8 +59,8 @@ type Runner struct {
 // New returns a Runner.
 func New(env *kindenv.Env) *Runner { return &Runner{env, lease.Boottime} }
 
-// Provide creates the trim resource with the default spec, unless it exists.
-func Provide(ctx context.Context, store *lease.Store) error {
+// CreateIfMissing creates the trim resource with the default spec, unless it exists.
+func CreateIfMissing(ctx context.Context, store *lease.Store) error {
 	path := cluster.ResourcePath(Key)
 	_, err := store.Commit(ctx, []cluster.Op{{If: []cluster.Guard{{Path: path}}, Path: path, Value: Default()}})
 	if err != nil {
@@ -80,7 +80,7 @@ type trimmer struct {
 	*Runner
 	claim    cluster.Claim
 	spec     *spec
-	runState *state.Page
+	runState *state.RunState
 	perPass  int // maxEventsPerPass, except in tests
 
 	ages       ageIndex
@@ -109,7 +109,7 @@ type trimmer struct {
 // Run implements cluster.Runner. It trims until ctx ends. It returns a permanent error if the spec is invalid.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	s, err := parseSpec(c.Spec)
-	if err != nil && !cluster.IsOverlooked(err) {
+	if err != nil && !cluster.IsTolerated(err) {
 		return cluster.Permanent(err)
 	}
 	if c.Key != Key {
@@ -149,7 +149,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 func (r *Runner) newTrimmer(s *spec, c cluster.Claim) (*trimmer, error) {
 	now := r.clock()
 	h := &trimmer{
-		Runner: r, claim: c, spec: s, runState: r.env.Book.Page(c), perPass: maxEventsPerPass,
+		Runner: r, claim: c, spec: s, runState: r.env.Batcher.Open(c), perPass: maxEventsPerPass,
 		countedAt: now, startedAt: now, sweptAt: now.Add(-time.Duration(s.Grace)),
 	}
 	records, err := h.runState.Load(c.Held)
@@ -330,7 +330,7 @@ func Default() []byte {
 func parseSpec(raw []byte) (*spec, error) {
 	s := defaultSpec()
 	err := specs.Decode(raw, &s, func() error {
-		return specs.WrongIf(s.Retention > s.MaxRetention, "retention",
+		return specs.InvalidIf(s.Retention > s.MaxRetention, "retention",
 			fmt.Sprintf("is more than max_retention, which is %v", time.Duration(s.MaxRetention)))
 	})
 	if isOldDefault(raw) {

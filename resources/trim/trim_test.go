@@ -102,12 +102,12 @@ func TestOnlyOneTrimResourceIsAllowed(t *testing.T) {
 	}
 }
 
-// Provide does not overwrite an existing spec.
-func TestProvideKeepsAnExistingSpec(t *testing.T) {
+// CreateIfMissing does not overwrite an existing spec.
+func TestCreateIfMissingKeepsAnExistingSpec(t *testing.T) {
 	r := newRig(t)
 	for before, want := range map[string]string{`{"paused":true}`: `{"paused":true}`, "": string(Default())} {
 		r.put(cluster.ResourcePath(Key), before)
-		if err := Provide(r.ctx, r.store); err != nil {
+		if err := CreateIfMissing(r.ctx, r.store); err != nil {
 			t.Fatal(err)
 		}
 		found, err := r.store.Read(r.ctx, cluster.ResourcePath(Key))

@@ -14,7 +14,7 @@ import (
 //  1. The validation handshake, if the spec asks for one.
 //  2. The node's start gate: webhooks that have sent nothing yet go first.
 //  3. The spec's concurrency, and the memory for requests (reader_memory.go).
-//  4. The pacer: Retry-After, circuit breaker and rate limit.
+//  4. The throttle: Retry-After, circuit breaker and rate limit.
 //  5. The login, if the run has no access token.
 //  6. host_limit, which the webhooks and polls of one host share.
 //  7. The connection slots for the receiver's host.
@@ -26,10 +26,10 @@ type admission struct {
 	*scope
 	validation validation
 	startup    startup
-	pacer      pacer
+	throttle   throttle
 	login      login
 	host       hostPermits
-	conns      *httpclient.Places
+	conns      *httpclient.ReservedSlots
 	shortage   shortage   // what the last admission round ran out of
 	grants     chan grant // results of validation, logins and host_limit
 }
@@ -66,9 +66,9 @@ const (
 const maxPendingGrants = 3
 
 // newAdmission returns the admission of a run that uses the connection slots conns.
-func newAdmission(sc *scope, conns *httpclient.Places) *admission {
+func newAdmission(sc *scope, conns *httpclient.ReservedSlots) *admission {
 	return &admission{
-		scope: sc, conns: conns, pacer: newPacer(sc.spec), grants: make(chan grant, maxPendingGrants),
+		scope: sc, conns: conns, throttle: newThrottle(sc.spec), grants: make(chan grant, maxPendingGrants),
 		validation: validation{passed: sc.spec.Validate == validateNone},
 	}
 }
@@ -97,7 +97,7 @@ func (a *admission) admitWithConns(l *lane, now time.Time) (admitted []*delivery
 		more, next := a.admitUpTo(l, a.conns.Count(), now)
 		admitted, wake = append(admitted, more...), next
 		a.startup.hasAdmitted = a.startup.hasAdmitted || len(more) > 0
-		if a.shortage != needsConn || !a.conns.Ask(a.connsWanted(l)) {
+		if a.shortage != needsConn || !a.conns.Request(a.connsWanted(l)) {
 			a.conns.Keep(len(l.active))
 			return admitted, wake
 		}
@@ -117,10 +117,10 @@ func (a *admission) connsWanted(l *lane) int {
 // in a.shortage what was missing. It does no I/O.
 func (a *admission) admitUpTo(l *lane, conns int, now time.Time) (admitted []*delivery, wake time.Time) {
 	a.shortage = noShortage
-	a.pacer.wasIdle = a.pacer.wasIdle || len(l.active)+len(l.due) == 0 && !l.canDequeue()
+	a.throttle.wasIdle = a.throttle.wasIdle || len(l.active)+len(l.due) == 0 && !l.canDequeue()
 	hasHostLimit := !a.spec.HostLimit.IsUnlimited()
 	for l.canActivate() && len(l.active) < l.concurrency {
-		allowedAt, blocked := a.pacer.nextAllowedAt(now, len(l.active))
+		allowedAt, blocked := a.throttle.nextAllowedAt(now, len(l.active))
 		switch {
 		case blocked, allowedAt.After(now) && l.numQueued() == 0:
 			return admitted, time.Time{}
@@ -145,7 +145,7 @@ func (a *admission) admitUpTo(l *lane, conns int, now time.Time) (admitted []*de
 			a.host.unused--
 		}
 		if !d.needsProbe() {
-			a.pacer.recordStart(now)
+			a.throttle.recordStart(now)
 		}
 		admitted = append(admitted, d)
 	}
@@ -160,9 +160,9 @@ func (a *admission) accept(g grant) {
 	switch g.kind {
 	case validated:
 		a.validation = validation{passed: g.err == nil, err: g.err, retryAt: time.Now().Add(time.Duration(a.spec.Breaker.OpenFor))}
-		a.pacer.recordAnswer(g.err, time.Now())
+		a.throttle.recordAnswer(g.err, time.Now())
 		if g.interval > 0 {
-			a.pacer.limitInterval(g.interval)
+			a.throttle.limitInterval(g.interval)
 		}
 	case loggedIn:
 		a.login = login{ended: true, err: g.err}
@@ -177,10 +177,10 @@ func (a *admission) accept(g grant) {
 
 // connsGranted returns the channel that receives when requested connection slots are available. The caller must then
 // call acceptConns.
-func (a *admission) connsGranted() <-chan struct{} { return a.conns.Come() }
+func (a *admission) connsGranted() <-chan struct{} { return a.conns.Granted() }
 
 // acceptConns takes the slots that connsGranted has announced.
-func (a *admission) acceptConns() { a.conns.Came() }
+func (a *admission) acceptConns() { a.conns.TakeGranted() }
 
 // release returns the host permit of a request that has ended. If other webhooks are waiting, it also returns the
 // connection slots that the active deliveries of l don't need.
@@ -225,7 +225,7 @@ const longHostWait = 10 * time.Second
 func (a *admission) describeHostLimit() pacing.HostLimit {
 	s := &a.spec.HostLimit
 	return pacing.HostLimit{
-		Group: s.Group, Host: a.pacer.host, IsWebhook: true, Rate: s.Rate, Concurrency: s.Concurrency,
+		Group: s.Group, Host: a.throttle.host, IsWebhook: true, Rate: s.Rate, Concurrency: s.Concurrency,
 	}
 }
 
@@ -235,10 +235,10 @@ func (a *admission) requestHostPermit() {
 		return
 	}
 	a.host.pending = true
-	limit, isRetry := a.describeHostLimit(), a.pacer.unanswered.HasBegun()
+	limit, isRetry := a.describeHostLimit(), a.throttle.unanswered.HasBegun()
 	a.group.Go(func() {
 		stop := times.CallAfter(longHostWait, func() { a.grants <- grant{kind: hostDelayed} })
-		release, err := limit.Await(a.ctx, a.env.Budgets, &a.env.Meter, isRetry)
+		release, err := limit.Await(a.ctx, a.env.ConnectLimiter, &a.env.Meter, isRetry)
 		if stop(); err == nil {
 			a.grants <- grant{kind: hostPermitted, release: release}
 		}

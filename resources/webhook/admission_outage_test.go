@@ -15,9 +15,9 @@ import (
 )
 
 var (
-	timedOut       = outcome{verdict: inDoubt, err: errTest}
-	gatewayTimeout = outcome{verdict: inDoubt, status: http.StatusGatewayTimeout, err: errTest}
-	success        = outcome{verdict: delivered, status: http.StatusOK}
+	timedOut       = outcome{effect: inDoubt, err: errTest}
+	gatewayTimeout = outcome{effect: inDoubt, status: http.StatusGatewayTimeout, err: errTest}
+	success        = outcome{effect: delivered, status: http.StatusOK}
 )
 
 // newDefaultLane returns a fixture with the default spec, changed by change, and no events.
@@ -37,7 +37,7 @@ func (b *laneFixture) addEvent() {
 // playBacklog works on an endless backlog for length, or until an event is delivered. Each attempt ends with the
 // given outcome after 15 s. It returns the number of attempts.
 func (b *laneFixture) playBacklog(length time.Duration, event outcome) (attempts int) {
-	for end := b.now.Add(length); b.now.Before(end) && (attempts == 0 || event.verdict != delivered); {
+	for end := b.now.Add(length); b.now.Before(end) && (attempts == 0 || event.effect != delivered); {
 		for b.lane.wantsEvents() {
 			b.addEvent()
 		}
@@ -76,7 +76,7 @@ func TestLongOutageLeavesFewEventsInDoubt(t *testing.T) {
 		if attempts > test.attempts {
 			t.Errorf("%s: %d events were tried; want at most %d", name, attempts, test.attempts)
 		}
-		if b.playBacklog(test.recovery, success); b.lane.pacer.isOpen() {
+		if b.playBacklog(test.recovery, success); b.lane.throttle.isOpen() {
 			t.Errorf("%s: the breaker is still open %v after the outage", name, test.recovery)
 		}
 	}
@@ -87,7 +87,7 @@ func TestRecoveryTakesAThirdOfTheOutage(t *testing.T) {
 	for length := 2 * time.Minute; length < 3*time.Hour; length += 7 * time.Minute {
 		b := newDefaultLane(t, func(*spec) {})
 		b.playBacklog(length, timedOut)
-		if b.playBacklog(length/3+time.Minute, success); b.lane.pacer.isOpen() {
+		if b.playBacklog(length/3+time.Minute, success); b.lane.throttle.isOpen() {
 			t.Errorf("want the breaker closed a third of %v after an outage of that length, got an open one", length)
 		}
 	}
@@ -101,7 +101,7 @@ func TestOperatorEndsTheWaitForATry(t *testing.T) {
 		t.Errorf("a replay starts %v, %v; want one event", refs, err)
 	}
 	b.specRev++ // as by drm retry
-	if b.failOver(); b.lane.pacer.isOpen() {
+	if b.failOver(); b.lane.throttle.isOpen() {
 		t.Error("the breaker is open after drm retry; want it closed")
 	}
 }
@@ -185,14 +185,14 @@ func TestProbeEndsTheFailure(t *testing.T) {
 	b.addEvent()
 	b.finish(b.startReady()[0], timedOut)
 	b.lane.finishProbe(b.lane.active[b.startReady()[0]], probeSeen, nil, b.now)
-	if b.commit(); b.lane.pacer.failures > 0 || !b.readLedger().cursor.FailingSince.IsZero() {
+	if b.commit(); b.lane.throttle.failures > 0 || !b.readLedger().cursor.FailingSince.IsZero() {
 		t.Error("the webhook is still failing; want it ready")
 	}
 }
 
 // The log keeps the events of a receiver that has used up its quota, but not of one that accepts nothing.
 func TestReceiverWithAQuotaIsWorking(t *testing.T) {
-	tooMany := outcome{verdict: refused, status: http.StatusTooManyRequests, retryAfter: 10 * time.Minute, err: errTest}
+	tooMany := outcome{effect: refused, status: http.StatusTooManyRequests, retryAfter: 10 * time.Minute, err: errTest}
 	for name, test := range map[string]struct {
 		outcomes []outcome
 		isIdle   bool
@@ -205,7 +205,7 @@ func TestReceiverWithAQuotaIsWorking(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newDefaultLane(t, sequential)
 			for _, o := range test.outcomes {
-				time.Sleep(time.Until(b.lane.pacer.pausedUntil))
+				time.Sleep(time.Until(b.lane.throttle.pausedUntil))
 				b.now = time.Now()
 				b.addEvent()
 				b.finish(b.startReady()[0], o)

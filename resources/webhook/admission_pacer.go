@@ -15,10 +15,10 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/tokens"
 )
 
-// pacer tracks the receiver's health and computes the earliest time for the next request. It combines the rate limit,
-// the receiver's 429 and Retry-After, and the circuit breaker. An open breaker allows one attempt at a time, with a
-// delay after each.
-type pacer struct {
+// throttle tracks the receiver's health and computes the earliest time for the next request. It combines the rate
+// limit, the receiver's 429 and Retry-After, and the circuit breaker. An open breaker allows one attempt at a time,
+// with a delay after each.
+type throttle struct {
 	limiter      *rate.Limiter // optional
 	breaker      breakerSpec
 	maxIdle      time.Duration // see countFailingTime
@@ -54,28 +54,28 @@ type blindOutage struct {
 
 const maxBlindWait = time.Hour
 
-func newPacer(s *spec) pacer {
-	p := pacer{
+func newThrottle(s *spec) throttle {
+	th := throttle{
 		breaker: s.Breaker, host: httpx.HostOf(s.URL.Outline),
 		maxIdle: time.Duration(s.Disable.FailingFor) / 10, retriesDoubt: s.chooseDoubtPolicy() == doubtRetry,
 	}
 	if perSecond := s.RateLimit.Rate.PerSecond(); perSecond > 0 {
-		p.limiter = rate.NewLimiter(rate.Limit(perSecond), s.RateLimit.Burst)
+		th.limiter = rate.NewLimiter(rate.Limit(perSecond), s.RateLimit.Burst)
 	}
-	return p
+	return th
 }
 
 // isOpen reports whether the breaker is open.
-func (p *pacer) isOpen() bool {
-	return p.breaker.Failures > 0 && p.endpointFailures >= p.breaker.Failures
+func (t *throttle) isOpen() bool {
+	return t.breaker.Failures > 0 && t.endpointFailures >= t.breaker.Failures
 }
 
 // breakerState returns the breaker's state as metrics name it.
-func (p *pacer) breakerState(now time.Time) string {
+func (t *throttle) breakerState(now time.Time) string {
 	switch {
-	case !p.isOpen():
+	case !t.isOpen():
 		return metrics.BreakerClosed
-	case now.Before(p.openUntil):
+	case now.Before(t.openUntil):
 		return metrics.BreakerOpen
 	}
 	return metrics.BreakerTrying
@@ -83,112 +83,112 @@ func (p *pacer) breakerState(now time.Time) string {
 
 // nextAllowedAt returns the earliest time for another attempt while active requests are in flight. blocked is true if
 // one of those has to end first.
-func (p *pacer) nextAllowedAt(now time.Time, active int) (at time.Time, blocked bool) {
-	at = p.pausedUntil
-	if p.isOpen() {
+func (t *throttle) nextAllowedAt(now time.Time, active int) (at time.Time, blocked bool) {
+	at = t.pausedUntil
+	if t.isOpen() {
 		if active > 0 {
 			return at, true
 		}
-		at = times.Later(at, p.openUntil)
+		at = times.Later(at, t.openUntil)
 	}
-	if p.limiter != nil {
-		if missing := 1 - p.limiter.TokensAt(now); missing > 0 {
-			at = times.Later(at, now.Add(time.Duration(missing/float64(p.limiter.Limit())*float64(time.Second))+time.Microsecond))
+	if t.limiter != nil {
+		if missing := 1 - t.limiter.TokensAt(now); missing > 0 {
+			at = times.Later(at, now.Add(time.Duration(missing/float64(t.limiter.Limit())*float64(time.Second))+time.Microsecond))
 		}
 	}
 	return at, false
 }
 
 // recordStart takes a token from the rate limiter for an attempt that starts at now.
-func (p *pacer) recordStart(now time.Time) {
-	if p.limiter != nil {
-		p.limiter.AllowN(now, 1)
+func (t *throttle) recordStart(now time.Time) {
+	if t.limiter != nil {
+		t.limiter.AllowN(now, 1)
 	}
 }
 
 // recordAnswer adds a request that ended with err to the streak of unanswered ones, or ends the streak.
-func (p *pacer) recordAnswer(err error, now time.Time) {
+func (t *throttle) recordAnswer(err error, now time.Time) {
 	if errors.As(err, new(*httpclient.Error)) && !tokens.IsRejection(err) {
-		p.unanswered.Add(p.host, err, now)
+		t.unanswered.Add(t.host, err, now)
 	} else {
-		p.unanswered = stall.Streak{}
+		t.unanswered = stall.Streak{}
 	}
 }
 
 // recordDelivery resets the failure count and closes the breaker.
-func (p *pacer) recordDelivery() {
-	p.failures, p.failedFor, p.failingSince, p.throttledAt, p.quotaAt = 0, 0, time.Time{}, time.Time{}, time.Time{}
-	p.closeBreaker()
+func (t *throttle) recordDelivery() {
+	t.failures, t.failedFor, t.failingSince, t.throttledAt, t.quotaAt = 0, 0, time.Time{}, time.Time{}, time.Time{}
+	t.closeBreaker()
 }
 
 // closeBreaker ends the outage of the endpoint.
-func (p *pacer) closeBreaker() {
-	p.inOutage, p.endpointFailures, p.openedAt, p.blind = false, 0, time.Time{}, nil
+func (t *throttle) closeBreaker() {
+	t.inOutage, t.endpointFailures, t.openedAt, t.blind = false, 0, time.Time{}, nil
 }
 
 // recordFailure updates the pause, the breaker and the failure count after a failed attempt.
-func (p *pacer) recordFailure(o outcome, cause failureCause, now time.Time) {
-	p.pausedUntil = times.Later(p.pausedUntil, now.Add(o.retryAfter))
-	p.blind = nil
+func (t *throttle) recordFailure(o outcome, cause failureCause, now time.Time) {
+	t.pausedUntil = times.Later(t.pausedUntil, now.Add(o.retryAfter))
+	t.blind = nil
 	switch cause {
 	case causeThrottle:
-		if p.throttle(o, now); p.pausedUntil.Sub(p.throttledAt) < time.Duration(p.breaker.OpenFor) {
+		if t.throttle(o, now); t.pausedUntil.Sub(t.throttledAt) < time.Duration(t.breaker.OpenFor) {
 			return // throttling counts as a failure only if it lasts
 		}
-		if p.quotaAt.IsZero() && (p.failingSince.IsZero() || now.Sub(p.failingSince) < time.Duration(p.breaker.OpenFor)) {
-			p.quotaAt = p.pausedUntil
+		if t.quotaAt.IsZero() && (t.failingSince.IsZero() || now.Sub(t.failingSince) < time.Duration(t.breaker.OpenFor)) {
+			t.quotaAt = t.pausedUntil
 		}
 	case causeEvent:
 		if o.status != 0 {
-			p.closeBreaker()
+			t.closeBreaker()
 		}
 	case causeEndpoint:
-		p.endpointFailures++
+		t.endpointFailures++
 		if o.status == http.StatusUnauthorized {
 			// there are no other credentials, so every event would fail
-			p.endpointFailures = max(p.endpointFailures, p.breaker.Failures)
+			t.endpointFailures = max(t.endpointFailures, t.breaker.Failures)
 		}
-		p.inOutage = true
+		t.inOutage = true
 	case causeEither:
-		p.inOutage = true
+		t.inOutage = true
 	}
-	p.failures++
-	p.countFailingTime(now)
-	p.scheduleEarlyRetry(now)
-	if cause == causeEndpoint && p.isOpen() {
-		p.scheduleTry(o, now)
+	t.failures++
+	t.countFailingTime(now)
+	t.scheduleEarlyRetry(now)
+	if cause == causeEndpoint && t.isOpen() {
+		t.scheduleTry(o, now)
 	}
 }
 
 // scheduleTry sets the next try of the open breaker, after an event has failed with o.
-func (p *pacer) scheduleTry(o outcome, now time.Time) {
-	if p.openUntil = p.earlyRetryAt; p.openedAt.IsZero() {
-		p.openedAt, p.openUntil = now, now.Add(time.Duration(p.breaker.OpenFor))
+func (t *throttle) scheduleTry(o outcome, now time.Time) {
+	if t.openUntil = t.earlyRetryAt; t.openedAt.IsZero() {
+		t.openedAt, t.openUntil = now, now.Add(time.Duration(t.breaker.OpenFor))
 	}
-	if o.verdict == inDoubt && !p.retriesDoubt {
-		p.blind = &blindOutage{p.openedAt}
-		p.openUntil = times.Later(p.openUntil, now.Add(min(now.Sub(p.openedAt)/3, maxBlindWait)))
+	if o.effect == inDoubt && !t.retriesDoubt {
+		t.blind = &blindOutage{t.openedAt}
+		t.openUntil = times.Later(t.openUntil, now.Add(min(now.Sub(t.openedAt)/3, maxBlindWait)))
 	}
 }
 
 // countFailingTime adds the time since the last failure to failedFor. Nothing is known about a receiver while no event
 // waits for it, so such a time counts only if it is short. A steady stream of events that fail without retries then
 // still disables the webhook.
-func (p *pacer) countFailingTime(now time.Time) {
-	switch elapsed := now.Sub(p.countedAt); {
-	case p.failingSince.IsZero():
-		p.failingSince = now
-	case !p.wasIdle || elapsed <= p.maxIdle:
-		p.failedFor += elapsed
+func (t *throttle) countFailingTime(now time.Time) {
+	switch elapsed := now.Sub(t.countedAt); {
+	case t.failingSince.IsZero():
+		t.failingSince = now
+	case !t.wasIdle || elapsed <= t.maxIdle:
+		t.failedFor += elapsed
 	}
-	p.countedAt, p.wasIdle = now, false
+	t.countedAt, t.wasIdle = now, false
 }
 
 // resumeOutage continues an outage in which an earlier run got no answer, and tests the endpoint immediately. This node
 // may reach it, and the events would otherwise wait for hours of retry.schedule.
-func (p *pacer) resumeOutage(now time.Time) {
-	if !p.failingSince.IsZero() {
-		p.failures, p.inOutage, p.earlyRetryAt = 1, true, now
+func (t *throttle) resumeOutage(now time.Time) {
+	if !t.failingSince.IsZero() {
+		t.failures, t.inOutage, t.earlyRetryAt = 1, true, now
 	}
 }
 
@@ -199,25 +199,25 @@ const (
 )
 
 // throttle pauses all requests after a 429. Without Retry-After, the pause is half the time since the first 429.
-func (p *pacer) throttle(o outcome, now time.Time) {
-	if p.throttledAt.IsZero() {
-		p.throttledAt = now
+func (t *throttle) throttle(o outcome, now time.Time) {
+	if t.throttledAt.IsZero() {
+		t.throttledAt = now
 	}
 	pause := minRetryAfter
 	if o.retryAfter == 0 {
-		pause = min(max(now.Sub(p.throttledAt)/2, minThrottleDelay), maxEarlyRetryInterval)
+		pause = min(max(now.Sub(t.throttledAt)/2, minThrottleDelay), maxEarlyRetryInterval)
 	}
-	p.pausedUntil = times.Later(p.pausedUntil, now.Add(pause))
+	t.pausedUntil = times.Later(t.pausedUntil, now.Add(pause))
 }
 
 // limitInterval lowers the rate limit to one attempt per interval, unless it is already that strict.
-func (p *pacer) limitInterval(interval time.Duration) {
-	if p.limiter == nil || rate.Every(interval) < p.limiter.Limit() {
-		p.limiter = rate.NewLimiter(rate.Every(interval), 1)
+func (t *throttle) limitInterval(interval time.Duration) {
+	if t.limiter == nil || rate.Every(interval) < t.limiter.Limit() {
+		t.limiter = rate.NewLimiter(rate.Every(interval), 1)
 	}
 }
 
 // scheduleEarlyRetry sets the time of the next early retry, at least breaker.open_for after now.
-func (p *pacer) scheduleEarlyRetry(now time.Time) {
-	p.earlyRetryAt = now.Add(max(time.Duration(p.breaker.OpenFor), min(p.failedFor/10, maxEarlyRetryInterval)))
+func (t *throttle) scheduleEarlyRetry(now time.Time) {
+	t.earlyRetryAt = now.Add(max(time.Duration(t.breaker.OpenFor), min(t.failedFor/10, maxEarlyRetryInterval)))
 }

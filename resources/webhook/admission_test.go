@@ -65,14 +65,14 @@ func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
 
 func checkEachWebhookBegins(t *testing.T) {
 	s := senderTo(t, "http://127.0.0.1:1", "")
-	others := []*httpclient.Places{s.poster.Places()}
-	for others[0].Ask(1) {
-		others = slices.Insert(others, 0, s.poster.Places())
+	others := []*httpclient.ReservedSlots{s.client.NewReservedSlots()}
+	for others[0].Request(1) {
+		others = slices.Insert(others, 0, s.client.NewReservedSlots())
 	}
 	others[0].Close() // it has found no slot
 	var loops []*loop
 	for range 3 {
-		lp := newLoop(&scope{ctx: t.Context(), spec: s.spec}, s.poster.Places())
+		lp := newLoop(&scope{ctx: t.Context(), spec: s.spec}, s.client.NewReservedSlots())
 		for _, ref := range []string{"a", "b", "c", "d"} {
 			lp.lane.queue = append(lp.lane.queue, &delivery{ref: ref})
 		}
@@ -96,7 +96,7 @@ func checkEachWebhookBegins(t *testing.T) {
 func TestOutcomesAreBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := defaultSpec()
-		lp := newLoop(&scope{ctx: t.Context(), Runner: New(kindenv.New(kindenv.Offline())), spec: &s, claim: cluster.Claim{Held: t.Context()}}, &httpclient.Places{})
+		lp := newLoop(&scope{ctx: t.Context(), Runner: New(kindenv.New(kindenv.Offline())), spec: &s, claim: cluster.Claim{Held: t.Context()}}, &httpclient.ReservedSlots{})
 		lp.writer.hasNewResult, lp.writer.lastDuration, lp.inFlight = true, 10*time.Millisecond, 3
 		end := func(ref string) {
 			lp.results <- attemptResult{delivery: &delivery{ref: ref, mayLeave: true}, unsentErr: errTest}
@@ -152,7 +152,7 @@ func TestStartingWebhooksGoFirst(t *testing.T) {
 		"maxYield has passed":   func(_ *loop, now *time.Time) { *now = now.Add(maxYield) },
 	} {
 		s, now := senderTo(t, "http://127.0.0.1:1", ""), time.Now()
-		lp := newLoop(&scope{ctx: t.Context(), Runner: New(kindenv.New(kindenv.Offline())), spec: s.spec}, s.poster.Places())
+		lp := newLoop(&scope{ctx: t.Context(), Runner: New(kindenv.New(kindenv.Offline())), spec: s.spec}, s.client.NewReservedSlots())
 		lp.admission.startup.yieldDeadline = now.Add(maxYield)
 		lp.gate.enter()
 		for i, ref := range []string{"a", "b"} {
@@ -168,7 +168,7 @@ func TestStartingWebhooksGoFirst(t *testing.T) {
 	}
 }
 
-func refusal(status int) outcome { return outcome{verdict: refused, status: status, err: errTest} }
+func refusal(status int) outcome { return outcome{effect: refused, status: status, err: errTest} }
 
 // Only failures of the endpoint open the breaker.
 func TestRejectedEventsLeaveTheBreakerClosed(t *testing.T) {
@@ -182,12 +182,12 @@ func TestRejectedEventsLeaveTheBreakerClosed(t *testing.T) {
 		{outcome: refusal(409)},
 		{outcome: refusal(422)},
 		{outcome: refusal(429)},
-		{outcome: outcome{verdict: refused, status: 200, err: errTest}},
-		{outcome: outcome{verdict: unsendable, err: errTest}},
+		{outcome: outcome{effect: refused, status: 200, err: errTest}},
+		{outcome: outcome{effect: unsendable, err: errTest}},
 		{outcome: refusal(404), templated: true},
 		{outcome: refusal(404), opens: true},
-		{outcome: outcome{verdict: refused, status: 503, err: errTest}, opens: true},
-		{outcome: outcome{verdict: inDoubt, err: errTest}, opens: true},
+		{outcome: outcome{effect: refused, status: 503, err: errTest}, opens: true},
+		{outcome: outcome{effect: inDoubt, err: errTest}, opens: true},
 	} {
 		b := newLaneFixture(t, func(s *spec) {
 			s.Breaker.Failures = 3
@@ -198,8 +198,8 @@ func TestRejectedEventsLeaveTheBreakerClosed(t *testing.T) {
 		for _, ref := range b.startReady() {
 			b.finish(ref, test.outcome)
 		}
-		if b.lane.pacer.isOpen() != test.opens {
-			t.Errorf("after three times %+v the breaker is %s", test, b.lane.pacer.breakerState(b.now))
+		if b.lane.throttle.isOpen() != test.opens {
+			t.Errorf("after three times %+v the breaker is %s", test, b.lane.throttle.breakerState(b.now))
 		}
 	}
 }
@@ -226,14 +226,14 @@ func TestANewEventProbesTheBreaker(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) { s.Breaker.Failures = 3 })
 	failed := b.startReady()
 	for _, ref := range failed {
-		b.finish(ref, outcome{verdict: refused, status: 500, err: errTest})
+		b.finish(ref, outcome{effect: refused, status: 500, err: errTest})
 	}
 	b.now = b.now.Add(time.Minute)
 	probe := b.startReady()
 	if len(probe) != 1 || slices.Contains(failed, probe[0]) {
 		t.Fatalf("%v probes the breaker, after %v have failed", probe, failed)
 	}
-	if b.finish(probe[0], refusal(400)); b.lane.pacer.isOpen() {
+	if b.finish(probe[0], refusal(400)); b.lane.throttle.isOpen() {
 		t.Error("the breaker stays open, although the endpoint answers")
 	}
 }
@@ -244,9 +244,9 @@ func TestTooManyRequestsIsPacing(t *testing.T) {
 		b := newLaneFixture(t, sequential)
 		for round := range 20 {
 			ref := b.startReady()[0]
-			b.finish(ref, outcome{verdict: refused, status: 429, retryAfter: retryAfter, err: errTest})
+			b.finish(ref, outcome{effect: refused, status: 429, retryAfter: retryAfter, err: errTest})
 			dir, e := b.entry(ref)
-			if round == 0 && (e.Next.Sub(b.now) != want || b.lane.pacer.failures > 0) || dir != waitingDir || e.Attempt != 0 || ref != b.ref(0) {
+			if round == 0 && (e.Next.Sub(b.now) != want || b.lane.throttle.failures > 0) || dir != waitingDir || e.Attempt != 0 || ref != b.ref(0) {
 				t.Fatalf("after 429 number %d, %s is in %q after %d attempts, for %v", round+1, ref, dir, e.Attempt, e.Next.Sub(b.now))
 			}
 			if early := b.startReady(); len(early) > 0 {
@@ -254,8 +254,8 @@ func TestTooManyRequestsIsPacing(t *testing.T) {
 			}
 			b.now = e.Next
 		}
-		if b.lane.pacer.failures == 0 || b.lane.pacer.isOpen() {
-			t.Errorf("after half a minute of 429: %d failures, breaker %s", b.lane.pacer.failures, b.lane.pacer.breakerState(b.now))
+		if b.lane.throttle.failures == 0 || b.lane.throttle.isOpen() {
+			t.Errorf("after half a minute of 429: %d failures, breaker %s", b.lane.throttle.failures, b.lane.throttle.breakerState(b.now))
 		}
 	}
 }
@@ -265,10 +265,10 @@ func TestTooManyRequestsIsPacing(t *testing.T) {
 func TestEveryResendWaits(t *testing.T) {
 	const step = 4 * time.Second
 	for name, fail := range map[string]func(b *laneFixture, ref string){
-		"503": func(b *laneFixture, ref string) { b.finish(ref, outcome{verdict: refused, status: 503, err: errTest}) },
+		"503": func(b *laneFixture, ref string) { b.finish(ref, outcome{effect: refused, status: 503, err: errTest}) },
 		"400": func(b *laneFixture, ref string) { b.finish(ref, refusal(400)) },
 		"probe": func(b *laneFixture, ref string) {
-			b.finish(ref, outcome{verdict: inDoubt, err: errTest})
+			b.finish(ref, outcome{effect: inDoubt, err: errTest})
 			b.lane.finishProbe(b.lane.popNext(b.now), probeUnseen, nil, b.now)
 		},
 	} {
@@ -277,7 +277,7 @@ func TestEveryResendWaits(t *testing.T) {
 		})
 		refs := b.startReady()
 		fail(b, refs[0])
-		b.finish(refs[1], outcome{verdict: delivered, status: 200})
+		b.finish(refs[1], outcome{effect: delivered, status: 200})
 		if got := b.lane.unsettled[refs[0]].dueAt.Sub(b.now); got != step {
 			t.Errorf("%s: it is sent again after %v; want %v", name, got, step)
 		}
@@ -290,13 +290,13 @@ func TestRejectedEventKeepsItsSchedule(t *testing.T) {
 	refs := b.startReady()
 	b.lane.queue = nil
 	b.finish(refs[0], refusal(400))
-	b.finish(refs[1], outcome{verdict: notSent, err: errTest})
+	b.finish(refs[1], outcome{effect: notSent, err: errTest})
 	b.lane.unsettled[refs[1]].dueAt = b.now.Add(20 * time.Hour)
 	b.now = b.now.Add(time.Hour)
 	if tried := b.startReady(); !slices.Equal(tried, refs[1:]) {
 		t.Fatalf("%v was tried; want %v", tried, refs[1:])
 	}
-	b.finish(refs[1], outcome{verdict: delivered, status: 200})
+	b.finish(refs[1], outcome{effect: delivered, status: 200})
 	b.now = b.now.Add(time.Hour)
 	if tried := b.startReady(); len(tried) > 0 {
 		t.Errorf("%v was sent before its time", tried)

@@ -70,9 +70,9 @@ func senderTo(t *testing.T, to, fields string) *sender {
 // openSender returns the sender of a run that lasts until the test ends.
 func openSender(t testing.TB, s *spec, guard *egress.Guard) *sender {
 	c := kindenv.Offline()
-	c.Guard, c.Book, c.Agent, c.Origin = guard, statetest.Run(t, state.EmptyStore{}), "drm/test", "drm.example"
-	env, cache := kindenv.New(c), tokens.NewCache(t.Context(), c.Book, cluster.Claim{Held: t.Context()})
-	t.Cleanup(func() { cache.Close(); env.Clients.Close() })
+	c.Guard, c.Batcher, c.Agent, c.Origin = guard, statetest.Run(t, state.EmptyStore{}), "drm/test", "drm.example"
+	env, cache := kindenv.New(c), tokens.NewCache(t.Context(), c.Batcher, cluster.Claim{Held: t.Context()})
+	t.Cleanup(func() { cache.Close(); env.HTTP.Close() })
 	return newSender(env, s, cache)
 }
 
@@ -116,11 +116,11 @@ func respondStatus(code int) func(http.ResponseWriter, *http.Request) {
 	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }
 }
 
-// expect checks the verdict of an attempt, and that its error contains wantText.
-func (o outcome) expect(t *testing.T, want verdict, wantText string) {
+// expect checks the effect of an attempt, and that its error contains wantText.
+func (o outcome) expect(t *testing.T, want effect, wantText string) {
 	t.Helper()
-	if o.verdict != want || (o.err == nil) != (want == delivered) || o.err != nil && !strings.Contains(o.err.Error(), wantText) {
-		t.Errorf("verdict %d, %v; want %d, %s", o.verdict, o.err, want, wantText)
+	if o.effect != want || (o.err == nil) != (want == delivered) || o.err != nil && !strings.Contains(o.err.Error(), wantText) {
+		t.Errorf("verdict %d, %v; want %d, %s", o.effect, o.err, want, wantText)
 	}
 }
 
@@ -144,17 +144,17 @@ func newRig(t *testing.T, endpoints []string) *rig {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	t.Cleanup(cancel)
-	store, book := statetest.Open(t, lease.Config{Endpoints: endpoints, RequestTimeout: 2 * time.Second, FreshEvery: 100 * time.Millisecond})
+	store, batcher := statetest.Open(t, lease.Config{Endpoints: endpoints, RequestTimeout: 2 * time.Second, FreshEvery: 100 * time.Millisecond})
 	r := &rig{t: t, ctx: ctx, store: store, client: etcdtest.Client(t, endpoints), count: metertest.New()}
 	log := eventlog.Open(store, eventlog.Options{Memory: 1 << 20})
 	c := kindenv.Offline()
-	c.Guard.AllowLoopback, c.Etcd, c.Topics, c.Book, c.Agent, c.Origin = true, store, log, book, "drm/test", "drm.example"
+	c.Guard.AllowLoopback, c.Etcd, c.Topics, c.Batcher, c.Agent, c.Origin = true, store, log, batcher, "drm/test", "drm.example"
 	c.Meter = r.count.Meter
 	r.runner = New(kindenv.New(c))
 	running, end := context.WithCancel(context.Background())
 	var joined sync.WaitGroup
 	joined.Go(func() { _ = log.Run(running) })
-	t.Cleanup(func() { end(); joined.Wait(); r.runner.env.Clients.Close() })
+	t.Cleanup(func() { end(); joined.Wait(); r.runner.env.HTTP.Close() })
 	return r
 }
 

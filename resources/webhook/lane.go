@@ -71,7 +71,7 @@ func (d *delivery) needsOperator() bool { return d.dir == doubtDir && d.dueAt.Is
 // The lane's methods are in this file and in lane_*.go; the package comment gives the subject of each.
 type lane struct {
 	spec        *spec
-	pacer       *pacer          // belongs to the admission; the lane records outcomes in it and schedules retries by it
+	throttle    *throttle       // belongs to the admission; the lane records outcomes in it and schedules retries by it
 	position    events.Position // the log is consumed up to here
 	queue       []*delivery     // read from the log, but not consumed yet
 	active      map[string]*delivery
@@ -105,7 +105,7 @@ type lane struct {
 
 	checkpoints checkpoints // of a JetStream source
 
-	history        history
+	history        selectionHistory
 	historyChanged bool // since it was last written
 	notes          notes
 	losses         losses
@@ -120,9 +120,9 @@ type lane struct {
 
 // newLane returns an empty lane. It calls onFate with one of the metrics.Fate constants whenever an event is
 // delivered, dropped, or stored as waiting, in doubt or dead.
-func newLane(s *spec, p *pacer, specRev, epoch int64, onFate func(string, *delivery)) *lane {
+func newLane(s *spec, th *throttle, specRev, epoch int64, onFate func(string, *delivery)) *lane {
 	return &lane{
-		spec: s, concurrency: s.Concurrency, pacer: p, specRev: specRev, epoch: epoch, onFate: onFate, hasLeftLog: func(string) bool { return false },
+		spec: s, concurrency: s.Concurrency, throttle: th, specRev: specRev, epoch: epoch, onFate: onFate, hasLeftLog: func(string) bool { return false },
 		active: map[string]*delivery{}, unsettled: map[string]*delivery{}, byKey: map[string][]*delivery{},
 		changes: map[string][]state.Change{}, notes: notes{byRef: map[string]note{}}, isLazy: s.hasLazyCursor(), rule: s.hashRule(),
 	}
@@ -258,7 +258,7 @@ func (l *lane) hasReady(now time.Time) bool {
 // is open: an event that has failed may fail again for reasons of its own, so a new one tests the receiver better.
 func (l *lane) popNext(now time.Time) *delivery {
 	due := len(l.due) > 0 && !l.due[0].dueAt.After(now)
-	if !due || l.pacer.isOpen() {
+	if !due || l.throttle.isOpen() {
 		if d := l.popNew(now); d != nil || !due {
 			return d
 		}

@@ -103,7 +103,7 @@ func (l *lane) handleAsk(ask state.Ask, found lookup, now time.Time) error {
 		done.Error = err.Error()
 	}
 	if a.Do == Replay && (err == nil || done.Events > 0) {
-		l.pacer.openUntil = time.Time{} // an open breaker tries one event now
+		l.throttle.openUntil = time.Time{} // an open breaker tries one event now
 	}
 	if len(l.askResults) == maxAskResults {
 		l.askResults = slices.Delete(l.askResults, 0, 1)

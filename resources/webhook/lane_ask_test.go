@@ -29,9 +29,9 @@ func (b *laneFixture) mustApply(a Ask) int {
 func TestOperatorsDecide(t *testing.T) {
 	b := newLaneFixture(t, sequential)
 	doubted, dead, taken := b.ref(0), b.ref(1), b.ref(2)
-	b.finish(b.startReady()[0], outcome{verdict: inDoubt, err: errTest})
-	b.finish(b.startReady()[0], outcome{verdict: refused, status: 400, err: errTest})
-	b.finish(b.startReady()[0], outcome{verdict: delivered, status: 200})
+	b.finish(b.startReady()[0], outcome{effect: inDoubt, err: errTest})
+	b.finish(b.startReady()[0], outcome{effect: refused, status: 400, err: errTest})
+	b.finish(b.startReady()[0], outcome{effect: delivered, status: 200})
 	b.lane.queue = nil
 
 	for _, ref := range []string{doubted, dead, taken} {
@@ -42,7 +42,7 @@ func TestOperatorsDecide(t *testing.T) {
 		if refs := b.startReady(); len(refs) != 1 || refs[0] != ref {
 			t.Fatalf("%v was sent; want %s", refs, ref)
 		}
-		b.finish(ref, outcome{verdict: inDoubt, err: errTest})
+		b.finish(ref, outcome{effect: inDoubt, err: errTest})
 	}
 	b.mustApply(Ask{Do: Drop, Event: doubted})
 	if n := b.mustApply(Ask{Do: Drop, All: InDoubt}); n != 2 || b.lane.numInDoubt != 0 || len(b.lane.unsettled) != 0 {
@@ -77,7 +77,7 @@ func TestOperatorsDecide(t *testing.T) {
 func TestOperatorsDecideAboutAllThatWaits(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) { s.Ordering = orderKey; s.Breaker.Failures = 0 })
 	for _, ref := range b.startReady() {
-		b.finish(ref, outcome{verdict: refused, status: 503, err: errTest})
+		b.finish(ref, outcome{effect: refused, status: 503, err: errTest})
 	}
 	b.startReady() // the events behind them are dequeued, and wait
 	lines := len(b.lane.byKey)
@@ -92,7 +92,7 @@ func TestOperatorsDecideAboutAllThatWaits(t *testing.T) {
 		t.Errorf("%d of %d were dropped, though the first of each key is being sent", n, waiting)
 	}
 	for ref := range b.lane.active {
-		b.finish(ref, outcome{verdict: refused, status: 503, err: errTest})
+		b.finish(ref, outcome{effect: refused, status: 503, err: errTest})
 	}
 	if n := b.mustApply(Ask{Do: Drop, All: Waiting}); n != waiting || len(b.lane.unsettled) != 0 || len(b.lane.byKey) != 0 {
 		t.Errorf("%d of %d were dropped; %d lines are left", n, waiting, len(b.lane.byKey))
@@ -103,7 +103,7 @@ func TestOperatorsDecideAboutAllThatWaits(t *testing.T) {
 func TestOperatorRequestsAreAppliedOnce(t *testing.T) {
 	b := newLaneFixture(t, sequential)
 	ref := b.startReady()[0]
-	b.finish(ref, outcome{verdict: inDoubt, err: errTest})
+	b.finish(ref, outcome{effect: inDoubt, err: errTest})
 	ask := func(rev int64, a Ask) askResult {
 		err := b.lane.handleAsk(state.Ask{Name: "x", Value: mustMarshal(a), Rev: rev}, lookup{}, b.now)
 		b.commit()
@@ -145,13 +145,13 @@ func TestLastAttemptsAreOnRecord(t *testing.T) {
 		}
 		b.lane.queue = nil
 		b.lane.enqueue(b.log[i], "", b.now)
-		b.finish(b.startReady()[0], outcome{verdict: refused, status: 404, err: fmt.Errorf("no %d", i), body: fmt.Sprintf("sorry, %d", i)})
+		b.finish(b.startReady()[0], outcome{effect: refused, status: 404, err: fmt.Errorf("no %d", i), body: fmt.Sprintf("sorry, %d", i)})
 		b.now = b.now.Add(time.Second)
 	}
 	before := len(b.ledger)
 	b.lane.enqueue(b.log[20], "", b.now)
 	taken := b.startReady()[0]
-	b.finish(taken, outcome{verdict: delivered, status: 200})
+	b.finish(taken, outcome{effect: delivered, status: 200})
 	if len(b.ledger) != before {
 		t.Errorf("a delivery has left %d more entries", len(b.ledger)-before)
 	}
@@ -188,14 +188,14 @@ func TestTimeOfAnEventStaysTheSame(t *testing.T) {
 			t.Fatalf("%s: %v is sent, first %v; want %v", when, again, b.lane.active[ref].firstAttemptAt, first)
 		}
 	}
-	b.finish(ref, outcome{verdict: refused, status: 503, err: errTest})
+	b.finish(ref, outcome{effect: refused, status: 503, err: errTest})
 	check("after a refusal")
 	b.failOver() // the attempt has no outcome
 	check("after a crash")
-	b.finish(ref, outcome{verdict: refused, status: 503, err: errTest})
+	b.finish(ref, outcome{effect: refused, status: 503, err: errTest})
 	b.failOver()
 	check("after a move")
-	b.finish(ref, outcome{verdict: refused, status: 404, err: errTest})
+	b.finish(ref, outcome{effect: refused, status: 404, err: errTest})
 	b.failOver()
 	b.mustApply(Ask{Do: Replay, All: Dead})
 	check("after it was dead")

@@ -96,7 +96,7 @@ func (l *lane) finishProbe(d *delivery, result probeResult, err error, now time.
 	delete(l.active, d.ref)
 	switch result {
 	case probeSeen:
-		l.updatePacer(outcome{verdict: delivered}, now)
+		l.updateThrottle(outcome{effect: delivered}, now)
 		l.settleWithoutEntry(d, metrics.FateDelivered, now)
 	case probeUnseen:
 		l.retryOrDeadLetter(d, outcome{err: errUnseen}, now)

@@ -73,7 +73,7 @@ func TestBlockedKeysAreReported(t *testing.T) {
 }
 
 func TestEventsThatBlockOthers(t *testing.T) {
-	doubt := outcome{verdict: inDoubt, err: errors.New("EOF")}
+	doubt := outcome{effect: inDoubt, err: errors.New("EOF")}
 	for name, c := range map[string]struct {
 		ordering, policy string
 		outcome          outcome
@@ -85,7 +85,7 @@ func TestEventsThatBlockOthers(t *testing.T) {
 		"no ordering":    {orderNone, doubtHold, doubt, maxUnsettled - 2, false},
 		"full lane":      {orderNone, doubtHold, doubt, maxUnsettled - 1, true},
 		"a probe is due": {orderStrict, doubtProbe, doubt, 0, false},
-		"dead letter":    {orderStrict, doubtHold, outcome{verdict: unsendable, err: doubt.err}, 0, false},
+		"dead letter":    {orderStrict, doubtHold, outcome{effect: unsendable, err: doubt.err}, 0, false},
 	} {
 		b := newLaneFixture(t, func(s *spec) { s.Concurrency, s.Ordering, s.InDoubt = 1, c.ordering, c.policy })
 		b.finish(b.startReady()[0], c.outcome)

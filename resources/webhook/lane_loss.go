@@ -24,7 +24,7 @@ func (l *lane) noteGone(ref string, now time.Time) {
 	}
 }
 
-// abandonGone cancels the attempt of d, whose event is gone, and makes d a dead letter. The pacer doesn't count a
+// abandonGone cancels the attempt of d, whose event is gone, and makes d a dead letter. The throttle doesn't count a
 // failure, because the receiver was not called. Other waiting events that are gone follow, so that they neither fill
 // the lane nor use up its early retries.
 func (l *lane) abandonGone(d *delivery, now time.Time) {

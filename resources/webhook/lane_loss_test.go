@@ -38,11 +38,11 @@ func TestAReplayOmitsEventsThatAreGone(t *testing.T) {
 			if err != nil || len(p.Events) != 1 || p.Gone != 2 {
 				t.Fatalf("the plan is %+v (%v); want one event, and two that are gone", p, err)
 			}
-			if n, err := o.Carry(r.ctx, p); n != 1 || err != nil {
+			if n, err := o.Execute(r.ctx, p); n != 1 || err != nil {
 				t.Errorf("replayed %d events (%v); want 1", n, err)
 			}
 			r.awaitSettled("w", 3)
-			if n, err := o.Carry(r.ctx, p); n != 0 || err != nil {
+			if n, err := o.Execute(r.ctx, p); n != 0 || err != nil {
 				t.Errorf("the second replay sent %d events (%v); want none, and no error", n, err)
 			}
 			if p, err = o.Plan(r.ctx, "w", Replay, Choice{All: s}); err != nil || len(p.Events) != 0 || p.Gone != 2 {
@@ -57,7 +57,7 @@ func TestAReplayOmitsEventsThatAreGone(t *testing.T) {
 			if p, err = o.Plan(r.ctx, "w", Drop, Choice{All: s}); err != nil {
 				t.Fatal(err)
 			}
-			if n, err := o.Carry(r.ctx, p); n != 2 || err != nil {
+			if n, err := o.Execute(r.ctx, p); n != 2 || err != nil {
 				t.Errorf("dropped %d events (%v); want 2", n, err)
 			}
 		})

@@ -67,8 +67,8 @@ func lastChangePerName(changes []state.Change) (last []state.Change) {
 func (l *lane) buildCursor() cursor {
 	c := cursor{
 		Topics: l.spec.Topics, Source: l.spec.Source.identity(), At: l.position, Spec: l.specRev, Account: l.account, Epoch: l.epoch,
-		Taken: l.recentDeliveries, Answers: l.askResults, Aside: l.asides, FailingSince: l.pacer.failingSince, Disabled: l.disabled,
-		QuotaAt: l.pacer.quotaAt, FailedFor: l.pacer.failedFor, Outage: l.pacer.blind,
+		Taken: l.recentDeliveries, Answers: l.askResults, Aside: l.asides, FailingSince: l.throttle.failingSince, Disabled: l.disabled,
+		QuotaAt: l.throttle.quotaAt, FailedFor: l.throttle.failedFor, Outage: l.throttle.blind,
 	}
 	c.Stream = l.checkpoints.prepareWrite(l.position)
 	c.Lazy = l.isLazy
@@ -121,7 +121,7 @@ func (l *lane) restore(found ledger, now time.Time) {
 		}
 	}
 	if lastFailed.Attempt > 0 && lastFailed.Status == 0 && l.lastErr != nil {
-		l.pacer.resumeOutage(now)
+		l.throttle.resumeOutage(now)
 	}
 	orphaned := map[string]bool{}
 	for _, f := range found.orphanedIntents() {
@@ -141,7 +141,7 @@ func (l *lane) restore(found ledger, now time.Time) {
 		l.addToKeyQueue(d)
 		switch {
 		case orphaned[ref]:
-			l.handleInDoubt(d, outcome{verdict: inDoubt, err: errOrphaned}, now)
+			l.handleInDoubt(d, outcome{effect: inDoubt, err: errOrphaned}, now)
 		case l.isFirstOfKey(d):
 			l.schedule(d, now)
 		}
@@ -162,18 +162,18 @@ func (l *lane) restoreCursor(found ledger, now time.Time) (specChanged bool) {
 	if c == nil {
 		return false
 	}
-	l.position, l.replay, l.recentDeliveries, l.askResults, l.asides, l.pacer.failingSince = c.readingAt(), c.Rerun, c.Taken, c.Answers, c.Aside, c.FailingSince
+	l.position, l.replay, l.recentDeliveries, l.askResults, l.asides, l.throttle.failingSince = c.readingAt(), c.Rerun, c.Taken, c.Answers, c.Aside, c.FailingSince
 	l.checkpoints = checkpoints{current: c.Stream, stored: c.Stream}
 	if c.Disabled != nil && c.Disabled.Spec >= l.specRev {
 		l.disabled = c.Disabled
 	}
 	specChanged = c.Spec < l.specRev
-	l.pacer.failedFor, l.pacer.countedAt, l.pacer.quotaAt = c.FailedFor, now, c.QuotaAt
+	l.throttle.failedFor, l.throttle.countedAt, l.throttle.quotaAt = c.FailedFor, now, c.QuotaAt
 	if specChanged {
-		l.pacer.failingSince, l.pacer.failedFor, l.pacer.quotaAt = time.Time{}, 0, time.Time{}
+		l.throttle.failingSince, l.throttle.failedFor, l.throttle.quotaAt = time.Time{}, 0, time.Time{}
 	} else if c.Outage != nil && l.lastErr != nil {
-		l.pacer.resumeOutage(now)
-		l.pacer.blind, l.pacer.openedAt, l.pacer.endpointFailures = c.Outage, c.Outage.OpenedAt, l.spec.Breaker.Failures
+		l.throttle.resumeOutage(now)
+		l.throttle.blind, l.throttle.openedAt, l.throttle.endpointFailures = c.Outage, c.Outage.OpenedAt, l.spec.Breaker.Failures
 	}
 	l.cursorDirty = len(c.Flight) > 0 || specChanged || c.Account != l.account || c.Lazy != l.isLazy
 	if c.Lazy {
@@ -195,7 +195,7 @@ func (l *lane) restoreHistory(found ledger) {
 // resetHistory discards all selections and notes, and starts again with first. The change is written with the next
 // cursor.
 func (l *lane) resetHistory(forgotten events.Position, first selection) {
-	l.history, l.historyChanged = history{Forgotten: forgotten, Selections: []selection{first}}, true
+	l.history, l.historyChanged = selectionHistory{Forgotten: forgotten, Selections: []selection{first}}, true
 	for _, ref := range l.notes.refs {
 		l.queueDelete(ref, notesDir)
 	}
@@ -246,7 +246,7 @@ var reportedVerdicts = []string{notSent: "failed", delivered: "delivered", refus
 func newReportedOutcome(a attemptResult) reportedOutcome {
 	o := a.outcome
 	r := reportedOutcome{
-		Event: a.delivery.ref, Result: reportedVerdicts[o.verdict], Status: o.status, Abort: o.directive == directiveAbort, Wait: o.retryAfter.Milliseconds(),
+		Event: a.delivery.ref, Result: reportedVerdicts[o.effect], Status: o.status, Abort: o.directive == directiveAbort, Wait: o.retryAfter.Milliseconds(),
 	}
 	if o.err != nil {
 		r.Reason = o.err.Error()
@@ -273,8 +273,8 @@ func (l *lane) applyReport(r outcomeReport, now time.Time) {
 			l.schedule(d, now)
 			continue
 		}
-		o := outcome{verdict: verdict(v), status: one.Status, retryAfter: time.Duration(one.Wait) * time.Millisecond}
-		if o.verdict != delivered {
+		o := outcome{effect: effect(v), status: one.Status, retryAfter: time.Duration(one.Wait) * time.Millisecond}
+		if o.effect != delivered {
 			o.err = errors.New(one.Reason)
 		}
 		if one.Abort {

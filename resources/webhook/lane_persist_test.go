@@ -104,7 +104,7 @@ func TestUnsentIntentIsReported(t *testing.T) {
 	h := r.hold("w", rec.URL, "")
 	_ = h.awaitState(stateInDoubt)
 	claim := cluster.Claim{Key: k, Epoch: 7}
-	w := &writer{scope: &scope{claim: claim, runState: r.runner.env.Book.Page(claim)}}
+	w := &writer{scope: &scope{claim: claim, runState: r.runner.env.Batcher.Open(claim)}}
 	w.addResult(attemptResult{delivery: &delivery{ref: ref, mayLeave: true}, unsentErr: errStopped})
 	w.reportToNextHolder()
 	r.awaitLedger("w", "the event is delivered", func(_ map[string]string, c cursor) bool { return len(c.Taken) > 0 })

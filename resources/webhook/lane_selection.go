@@ -148,8 +148,8 @@ func (l *lane) expireNotes(gone func(ref string) bool) {
 	}
 }
 
-// withhold makes d a dead letter because of an errWithheld error, and cancels its attempt or probe. The pacer doesn't
-// count a failure, because the receiver was not called. d must not be in the due heap.
+// withhold makes d a dead letter because of an errWithheld error, and cancels its attempt or probe. The throttle
+// doesn't count a failure, because the receiver was not called. d must not be in the due heap.
 func (l *lane) withhold(d *delivery, cause error, now time.Time) {
 	if l.active[d.ref] != nil && !d.needsProbe() {
 		d.attempt--

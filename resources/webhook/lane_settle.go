@@ -14,35 +14,35 @@ import (
 	"github.com/drm-cluster/drm/metrics"
 )
 
-// finishAttempt records the outcome of an attempt in the pacer and the ledger, and applies it to the event. It disables
-// the webhook if that has been failing for disable.failing_for.
+// finishAttempt records the outcome of an attempt in the throttle and the ledger, and applies it to the event. It
+// disables the webhook if that has been failing for disable.failing_for.
 func (l *lane) finishAttempt(d *delivery, o outcome, now time.Time) {
 	delete(l.active, d.ref)
 	l.cursorDirty = true
-	l.updatePacer(o, now)
+	l.updateThrottle(o, now)
 	l.recordAttempt(d, o, now)
 	l.applyOutcome(d, o, now)
-	if limit := time.Duration(l.spec.Disable.FailingFor); l.disabled == nil && limit > 0 && l.pacer.failedFor >= limit {
-		l.disable(fmt.Sprintf("nothing was delivered since %s: %v", l.pacer.failingSince.UTC().Format(time.RFC3339), l.lastErr), now)
+	if limit := time.Duration(l.spec.Disable.FailingFor); l.disabled == nil && limit > 0 && l.throttle.failedFor >= limit {
+		l.disable(fmt.Sprintf("nothing was delivered since %s: %v", l.throttle.failingSince.UTC().Format(time.RFC3339), l.lastErr), now)
 	}
 }
 
-// updatePacer records an outcome in the pacer, and moves the retries forward if it ends an outage.
-func (l *lane) updatePacer(o outcome, now time.Time) {
-	before := *l.pacer
-	if o.verdict == delivered {
-		l.pacer.recordDelivery()
+// updateThrottle records an outcome in the throttle, and moves the retries forward if it ends an outage.
+func (l *lane) updateThrottle(o outcome, now time.Time) {
+	before := *l.throttle
+	if o.effect == delivered {
+		l.throttle.recordDelivery()
 	} else {
-		l.pacer.recordFailure(o, l.spec.classifyFailure(o), now)
+		l.throttle.recordFailure(o, l.spec.classifyFailure(o), now)
 	}
-	if before.inOutage && !l.pacer.inOutage {
+	if before.inOutage && !l.throttle.inOutage {
 		l.expediteRetries(&before, now)
 	}
 }
 
 // applyOutcome moves an event to its next state according to the outcome of its attempt.
 func (l *lane) applyOutcome(d *delivery, o outcome, now time.Time) {
-	switch o.verdict {
+	switch o.effect {
 	case delivered:
 		l.settleWithoutEntry(d, metrics.FateDelivered, now)
 		if o.directive == directiveDisable {
@@ -74,7 +74,7 @@ func (l *lane) handleRefused(d *delivery, o outcome, now time.Time) {
 	case !l.spec.Retry.isRetryable(o.status):
 		l.deadLetter(d, o, fmt.Sprintf("retry.on_status does not include %d", o.status), now)
 	case o.status == http.StatusTooManyRequests:
-		d.scheduledAt = times.Later(d.scheduledAt, l.pacer.pausedUntil)
+		d.scheduledAt = times.Later(d.scheduledAt, l.throttle.pausedUntil)
 		l.retryUncounted(d, o, now)
 	default:
 		l.retryOrDeadLetter(d, o, now)
@@ -218,7 +218,7 @@ func (l *lane) popEarlyRetry(now time.Time) *delivery {
 	if l.earlyRetryAt().IsZero() || l.earlyRetryAt().After(now) {
 		return nil
 	}
-	l.pacer.scheduleEarlyRetry(now) // even if there is no event for this early retry
+	l.throttle.scheduleEarlyRetry(now) // even if there is no event for this early retry
 	first := -1
 	for i, d := range l.due {
 		if d.dir == waitingDir && !d.rejected && (first < 0 || l.due.Less(i, first)) {
@@ -235,16 +235,16 @@ func (l *lane) popEarlyRetry(now time.Time) *delivery {
 
 // earlyRetryAt returns the time of the next early retry, or zero if none is needed.
 func (l *lane) earlyRetryAt() time.Time {
-	if l.pacer.breaker.Failures == 0 || !l.pacer.inOutage || len(l.due) == 0 {
+	if l.throttle.breaker.Failures == 0 || !l.throttle.inOutage || len(l.due) == 0 {
 		return time.Time{}
 	}
-	return l.pacer.earlyRetryAt
+	return l.throttle.earlyRetryAt
 }
 
 // expediteRetries moves the retries of the events that failed in an outage forward to a random time soon after now.
-// outage is the pacer's state before the recovery. Each event is expedited only once, and still waits for the first
+// outage is the throttle's state before the recovery. Each event is expedited only once, and still waits for the first
 // step of retry.schedule; after a long outage, breaker.open_for is enough.
-func (l *lane) expediteRetries(outage *pacer, now time.Time) {
+func (l *lane) expediteRetries(outage *throttle, now time.Time) {
 	minDelay, openFor := l.spec.Retry.delayAfter(1), time.Duration(outage.breaker.OpenFor)
 	if outage.isOpen() || now.Sub(outage.failingSince) >= openFor {
 		minDelay = min(minDelay, openFor)

@@ -18,18 +18,18 @@ import (
 // The next state of an event follows from the outcome, the delivery mode and the in_doubt policy.
 func TestAttemptStateTransitions(t *testing.T) {
 	status := func(n int) outcome {
-		return outcome{verdict: refused, status: n, err: fmt.Errorf("the receiver answered %d", n)}
+		return outcome{effect: refused, status: n, err: fmt.Errorf("the receiver answered %d", n)}
 	}
 	abort := status(500)
 	abort.directive = directiveAbort
-	lost := outcome{verdict: inDoubt, err: errTest}
+	lost := outcome{effect: inDoubt, err: errTest}
 	for _, c := range []struct {
 		mode, policy string
 		outcome      outcome
 		dir, fate    string
 	}{
-		{modeOnce, doubtHold, outcome{verdict: delivered, status: 200}, "", metrics.FateDelivered},
-		{modeOnce, doubtHold, outcome{verdict: notSent, err: errTest}, waitingDir, metrics.FateWaiting},
+		{modeOnce, doubtHold, outcome{effect: delivered, status: 200}, "", metrics.FateDelivered},
+		{modeOnce, doubtHold, outcome{effect: notSent, err: errTest}, waitingDir, metrics.FateWaiting},
 		{modeOnce, doubtHold, status(503), deadDir, metrics.FateDead},
 		{modeOnce, doubtHold, lost, doubtDir, metrics.FateInDoubt},
 		{modeOnce, doubtRetry, lost, doubtDir, metrics.FateInDoubt},
@@ -45,7 +45,7 @@ func TestAttemptStateTransitions(t *testing.T) {
 		{modeEffectively, doubtHold, lost, doubtDir, metrics.FateInDoubt},
 		{modeEffectively, doubtRetry, lost, waitingDir, metrics.FateWaiting},
 		{modeEffectively, doubtProbe, lost, doubtDir, metrics.FateInDoubt},
-		{modeEffectively, doubtHold, outcome{verdict: unsendable, err: errTest}, deadDir, metrics.FateDead},
+		{modeEffectively, doubtHold, outcome{effect: unsendable, err: errTest}, deadDir, metrics.FateDead},
 		{modeAtLeast, doubtHold, lost, waitingDir, metrics.FateWaiting},
 		{modeAtLeast, doubtHold, status(503), waitingDir, metrics.FateWaiting},
 	} {
@@ -70,7 +70,7 @@ func TestScheduleIsFollowed(t *testing.T) {
 		s.Breaker.Failures = 0
 	})
 	b.lane.queue = b.lane.queue[:1]
-	failure := outcome{verdict: refused, status: 500, err: errTest}
+	failure := outcome{effect: refused, status: 500, err: errTest}
 	for _, pause := range []time.Duration{time.Minute, time.Hour} {
 		ref := b.startReady()[0]
 		b.finish(ref, failure)
@@ -95,7 +95,7 @@ func TestScheduleIsFollowed(t *testing.T) {
 func TestRetryAfterSlowsTheLane(t *testing.T) {
 	b := newLaneFixture(t, sequential)
 	ref := b.startReady()[0]
-	b.finish(ref, outcome{verdict: refused, status: 429, retryAfter: time.Hour, err: errTest})
+	b.finish(ref, outcome{effect: refused, status: 429, retryAfter: time.Hour, err: errTest})
 	b.now = b.now.Add(time.Hour - time.Second)
 	if refs := b.startReady(); len(refs) > 0 {
 		t.Errorf("%v was sent before the hour was over", refs)
@@ -114,20 +114,20 @@ func TestBreaker(t *testing.T) {
 	})
 	for i, ref := range b.startReady() {
 		b.finish(ref, []outcome{
-			{verdict: notSent, err: errTest}, {verdict: refused, status: 404, err: errTest}, {verdict: refused, status: 503, err: errTest},
+			{effect: notSent, err: errTest}, {effect: refused, status: 404, err: errTest}, {effect: refused, status: 503, err: errTest},
 		}[i])
 	}
-	if refs := b.startReady(); len(refs) > 0 || b.lane.pacer.breakerState(b.now) != metrics.BreakerOpen {
-		t.Errorf("%v was sent while the breaker was open; it is %s", refs, b.lane.pacer.breakerState(b.now))
+	if refs := b.startReady(); len(refs) > 0 || b.lane.throttle.breakerState(b.now) != metrics.BreakerOpen {
+		t.Errorf("%v was sent while the breaker was open; it is %s", refs, b.lane.throttle.breakerState(b.now))
 	}
 	b.now = b.now.Add(30 * time.Second)
 	refs := b.startReady()
 	if len(refs) != 1 || len(b.startReady()) > 0 {
 		t.Fatalf("%v and more were sent to try it; want one", refs)
 	}
-	before := b.lane.pacer.breakerState(b.now)
-	b.finish(refs[0], outcome{verdict: delivered, status: 200})
-	if after := b.lane.pacer.breakerState(b.now); before != metrics.BreakerTrying || after != metrics.BreakerClosed {
+	before := b.lane.throttle.breakerState(b.now)
+	b.finish(refs[0], outcome{effect: delivered, status: 200})
+	if after := b.lane.throttle.breakerState(b.now); before != metrics.BreakerTrying || after != metrics.BreakerClosed {
 		t.Errorf("the breaker is %s while it lets one through, and %s after that", before, after)
 	}
 	if refs := b.startReady(); len(refs) != 3 {
@@ -156,7 +156,7 @@ func TestRateLimit(t *testing.T) {
 func TestDisabledWebhookKeepsEverything(t *testing.T) {
 	b := newLaneFixture(t, sequential)
 	ref := b.startReady()[0]
-	b.finish(ref, outcome{verdict: refused, status: 410, directive: directiveDisable, err: errTest})
+	b.finish(ref, outcome{effect: refused, status: 410, directive: directiveDisable, err: errTest})
 	b.failOver()
 	b.faultFree = true
 	if b.lane.disabled == nil || b.lane.wantsEvents() || len(b.startReady()) > 0 {
@@ -172,7 +172,7 @@ func TestDisabledWebhookKeepsEverything(t *testing.T) {
 		t.Errorf("%v was sent after the spec was put again; want %s", refs, ref)
 	}
 	b.failOver()
-	if b.lane.disabled != nil || b.lane.cursorDirty && b.lane.pacer.failingSince != (time.Time{}) {
+	if b.lane.disabled != nil || b.lane.cursorDirty && b.lane.throttle.failingSince != (time.Time{}) {
 		t.Error("the holder after that knows nothing of it")
 	}
 }
@@ -184,10 +184,10 @@ func TestFailingForLongDisables(t *testing.T) {
 		s.Disable.FailingFor = cluster.Duration(time.Hour)
 		s.Breaker.Failures = 0
 	})
-	b.finish(b.startReady()[0], outcome{verdict: notSent, err: errTest})
+	b.finish(b.startReady()[0], outcome{effect: notSent, err: errTest})
 	b.failOver()
 	b.now = b.now.Add(2 * time.Hour)
-	b.finish(b.startReady()[0], outcome{verdict: notSent, err: errTest})
+	b.finish(b.startReady()[0], outcome{effect: notSent, err: errTest})
 	if b.lane.disabled == nil {
 		t.Error("not disabled after two hours without a delivery; disable.failing_for is one")
 	}
@@ -200,7 +200,7 @@ func TestDeadLettersAreForgotten(t *testing.T) {
 		s.DeadLetter, s.Retry.OnStatus = deadLetterSpec{Retention: cluster.Duration(time.Hour), Max: 3}, nil
 	})
 	for range 5 {
-		b.finish(b.startReady()[0], outcome{verdict: refused, status: 400, err: errTest})
+		b.finish(b.startReady()[0], outcome{effect: refused, status: 400, err: errTest})
 		b.now = b.now.Add(time.Minute)
 	}
 	next := b.lane.expireDeadLetters(b.now)
@@ -220,8 +220,8 @@ func TestDeadLettersAreForgotten(t *testing.T) {
 func TestOneEventIsForbidden(t *testing.T) {
 	for status, want := range map[int]string{403: metrics.BreakerClosed, 401: metrics.BreakerOpen} {
 		b := newLaneFixture(t, func(*spec) {})
-		b.finish(b.startReady()[0], outcome{verdict: refused, status: status, err: errTest})
-		if got := b.lane.pacer.breakerState(b.now); got != want {
+		b.finish(b.startReady()[0], outcome{effect: refused, status: status, err: errTest})
+		if got := b.lane.throttle.breakerState(b.now); got != want {
 			t.Errorf("after one %d the breaker is %s; want %s", status, got, want)
 		}
 	}
@@ -234,7 +234,7 @@ func TestReceiverRecovers(t *testing.T) {
 		s.Concurrency, s.Breaker.Failures = 10, 100
 		s.Retry.Schedule = []cluster.Duration{cluster.Duration(10 * time.Hour), cluster.Duration(10 * time.Hour)}
 	})
-	away := outcome{verdict: notSent, err: errTest}
+	away := outcome{effect: notSent, err: errTest}
 	refs := b.startReady()
 	for _, ref := range refs {
 		b.finish(ref, away)
@@ -255,7 +255,7 @@ func TestReceiverRecovers(t *testing.T) {
 		}
 	}
 	b.now = b.now.Add(maxEarlyRetryInterval)
-	b.finish(b.startReady()[0], outcome{verdict: delivered, status: 200})
+	b.finish(b.startReady()[0], outcome{effect: delivered, status: 200})
 	at := map[time.Time]bool{}
 	for _, d := range b.lane.due {
 		at[d.dueAt] = true
@@ -271,8 +271,8 @@ func TestReceiverRecovers(t *testing.T) {
 	if len(again) != len(refs)-1 {
 		t.Fatalf("%d are tried after the receiver is back; want %d", len(again), len(refs)-1)
 	}
-	b.finish(again[0], outcome{verdict: refused, status: 409, err: errTest})
-	b.finish(again[1], outcome{verdict: delivered, status: 200})
+	b.finish(again[0], outcome{effect: refused, status: 409, err: errTest})
+	b.finish(again[1], outcome{effect: delivered, status: 200})
 	if _, e := b.entry(again[0]); e.Next.Before(b.now.Add(time.Hour)) || b.lane.due[0].dueAt.Before(b.now.Add(time.Hour)) {
 		t.Error("an event that fails while others succeed is retried endlessly")
 	}
@@ -317,13 +317,13 @@ func TestNoEarlyRetryWithoutAnEvent(t *testing.T) {
 	ref := b.startReady()[0]
 	for active := range b.lane.active {
 		if active != ref {
-			b.finish(active, outcome{verdict: delivered, status: 200})
+			b.finish(active, outcome{effect: delivered, status: 200})
 		}
 	}
 	b.lane.queue = nil
-	b.finish(ref, outcome{verdict: inDoubt, err: errTest})
+	b.finish(ref, outcome{effect: inDoubt, err: errTest})
 	b.lane.finishProbe(b.lane.unsettled[ref], probeUnknown, errTest, b.now)
-	b.now = b.lane.pacer.earlyRetryAt
+	b.now = b.lane.throttle.earlyRetryAt
 	b.lane.due[0].dueAt = b.now.Add(time.Hour)
 	if _, wake := b.admit(); !wake.After(b.now) {
 		t.Errorf("it is to look again %v from now", wake.Sub(b.now))
@@ -341,8 +341,8 @@ func TestAnotherClock(t *testing.T) {
 		})
 		b.lane.queue = b.lane.queue[:2]
 		refs := b.startReady()
-		b.finish(refs[0], outcome{verdict: refused, status: 503, err: errTest})
-		b.finish(refs[1], outcome{verdict: inDoubt, err: errTest})
+		b.finish(refs[0], outcome{effect: refused, status: 503, err: errTest})
+		b.finish(refs[1], outcome{effect: inDoubt, err: errTest})
 		b.now = b.now.Add(step)
 		b.failOver()
 		wait := map[string]time.Duration{"ahead": 0, "behind": time.Minute, "nearly right": 59 * time.Second}[name]
@@ -370,14 +370,14 @@ func TestUnavailableLogUsesNoAttempts(t *testing.T) {
 		b.lane.postpone(b.lane.active[ref], errTest, b.now)
 		b.commit()
 		dir, e := b.entry(ref)
-		if dir != waitingDir || e.Attempt != 0 || !e.Next.After(b.now) || b.lane.pacer.isOpen() {
-			t.Fatalf("after %d times it is in %q after %d attempts, next at %v; the breaker is open: %t", i+1, dir, e.Attempt, e.Next, b.lane.pacer.isOpen())
+		if dir != waitingDir || e.Attempt != 0 || !e.Next.After(b.now) || b.lane.throttle.isOpen() {
+			t.Fatalf("after %d times it is in %q after %d attempts, next at %v; the breaker is open: %t", i+1, dir, e.Attempt, e.Next, b.lane.throttle.isOpen())
 		}
 		b.lane.queue = nil
 		b.now = b.now.Add(time.Hour)
 	}
 	ref := b.startReady()[0]
-	b.finish(ref, outcome{verdict: delivered, status: 200})
+	b.finish(ref, outcome{effect: delivered, status: 200})
 	if dir, _ := b.entry(ref); dir != "" || !b.acked[ref] {
 		t.Fatalf("the delivered event is in %q; reported as settled: %t", dir, b.acked[ref])
 	}
@@ -385,7 +385,7 @@ func TestUnavailableLogUsesNoAttempts(t *testing.T) {
 
 // The next holder tests a receiver immediately if the last one got no answer, and otherwise keeps to the schedule.
 func TestNextHolderTestsASilentReceiver(t *testing.T) {
-	for want, o := range []outcome{{verdict: refused, status: 503, err: errUnseen}, {verdict: notSent, err: errUnseen}} {
+	for want, o := range []outcome{{effect: refused, status: 503, err: errUnseen}, {effect: notSent, err: errUnseen}} {
 		b := newLaneFixture(t, sequential)
 		b.finish(b.startReady()[0], o)
 		b.failOver()

@@ -40,8 +40,8 @@ type simulation struct {
 
 // eventTruth records what really happened to one event.
 type eventTruth struct {
-	last    verdict // of the last attempt that was sent; notSent if none was
-	taken   int     // how often the receiver accepted it
+	last    effect // of the last attempt that was sent; notSent if none was
+	taken   int    // how often the receiver accepted it
 	settled bool
 	dropped bool
 	dialed  bool // an attempt has had a connection
@@ -83,7 +83,7 @@ func (w *simulation) failOver() {
 	}
 	w.epoch++
 	w.admission = newAdmission(&scope{spec: w.spec}, nil)
-	w.lane = newLane(w.spec, &w.admission.pacer, w.specRev, w.epoch, w.onFate)
+	w.lane = newLane(w.spec, &w.admission.throttle, w.specRev, w.epoch, w.onFate)
 	w.lane.restore(w.readLedger(), w.now)
 	w.dialing, w.begun, w.inFlight = nil, nil, nil
 	w.read, _ = slices.BinarySearchFunc(w.log, w.lane.position, func(e events.Event, at events.Position) int {
@@ -161,7 +161,7 @@ func (w *simulation) connectOne() {
 	d := w.dialing[i]
 	w.dialing = slices.Delete(w.dialing, i, i+1)
 	if !w.faultFree && w.rand.IntN(5) == 0 {
-		w.lane.finishAttempt(d, outcome{verdict: notSent, err: errTest}, w.now)
+		w.lane.finishAttempt(d, outcome{effect: notSent, err: errTest}, w.now)
 		return
 	}
 	w.lane.addIntent(d)
@@ -244,20 +244,20 @@ func (w *simulation) finishOne() {
 		w.lane.finishProbe(d, known, errTest, w.now)
 		return
 	}
-	o := outcome{verdict: delivered, status: 200}
+	o := outcome{effect: delivered, status: 200}
 	if !w.faultFree {
 		o = []outcome{
-			{verdict: delivered, status: 200},
-			{verdict: notSent, err: errTest},
-			{verdict: refused, status: 503, err: errTest},
-			{verdict: inDoubt, err: errTest},
-			{verdict: refused, status: 404, err: errTest},
+			{effect: delivered, status: 200},
+			{effect: notSent, err: errTest},
+			{effect: refused, status: 503, err: errTest},
+			{effect: inDoubt, err: errTest},
+			{effect: refused, status: 404, err: errTest},
 		}[w.rand.IntN(5)]
 	}
-	if o.verdict != notSent {
-		h.last = o.verdict
+	if o.effect != notSent {
+		h.last = o.effect
 	}
-	if o.verdict == delivered || o.verdict == inDoubt && w.rand.IntN(2) == 0 {
+	if o.effect == delivered || o.effect == inDoubt && w.rand.IntN(2) == 0 {
 		h.taken++
 	}
 	if !w.faultFree && w.rand.IntN(20) == 0 { // the holder crashes before it handles the outcome

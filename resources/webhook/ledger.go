@@ -192,8 +192,8 @@ const (
 
 // ledger is the parsed state of a webhook.
 type ledger struct {
-	cursor   *cursor  // nil if the webhook has never run
-	history  *history // nil if an older release wrote the cursor
+	cursor   *cursor           // nil if the webhook has never run
+	history  *selectionHistory // nil if an older release wrote the cursor
 	notes    map[string]note
 	entries  map[string]map[string]entry
 	attempts map[string]Attempt // the failed attempts, by their name in attemptsDir
@@ -365,7 +365,7 @@ func NeedsOf(spec []byte, created int64, cursor *Need) []Need {
 	if err == nil && len(fields.Topics) > 0 {
 		n.Topics = fields.Topics
 	}
-	if _, err := parseSpec(spec); err != nil && !cluster.IsOverlooked(err) {
+	if _, err := parseSpec(spec); err != nil && !cluster.IsTolerated(err) {
 		n.Idle, n.FailingSince = true, time.Time{} // the invalid spec consumes nothing
 		if cursor != nil {
 			return []Need{n, *cursor}

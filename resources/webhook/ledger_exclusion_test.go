@@ -60,7 +60,7 @@ func TestAnEditAfterACrashSendsNothingThatWasSkipped(t *testing.T) {
 	expectSent(t, rec, 3, 4, 5)
 	r.expectSkipped(1)
 
-	if _, err := NewOperator(r.store).Carry(r.ctx, &Plan{id: "w", asks: []Ask{{Do: Replay, After: &events.Position{}}}}); err != nil {
+	if _, err := NewOperator(r.store).Execute(r.ctx, &Plan{id: "w", asks: []Ask{{Do: Replay, After: &events.Position{}}}}); err != nil {
 		t.Fatal(err)
 	}
 	r.awaitSettled("w", 5)
@@ -79,7 +79,7 @@ func TestAnEditAfterAStopAppliesToTheUnreadEvents(t *testing.T) {
 
 func TestSkippedEventsAreNoBacklog(t *testing.T) {
 	r, _, _ := startSkipping(t)
-	d, err := NewOperator(r.store).Look(r.ctx, "w")
+	d, err := NewOperator(r.store).ReadDeliveries(r.ctx, "w")
 	if err != nil {
 		t.Fatal(err)
 	}

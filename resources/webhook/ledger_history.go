@@ -33,8 +33,8 @@ type mask struct {
 	Others bool            `json:"others,omitempty"`
 }
 
-// history is the value of the ledger entry "selections".
-type history struct {
+// selectionHistory is the value of the ledger entry "selections".
+type selectionHistory struct {
 	// Forgotten is the position up to which the record is incomplete: an older release has held the webhook, or a
 	// limit was reached.
 	Forgotten  events.Position `json:"forgotten,omitzero"`
@@ -87,17 +87,17 @@ func (s *selection) classifyEvent(listed eventlog.Listed, read func() (events.Ev
 }
 
 // current returns the selection in use.
-func (h *history) current() *selection { return &h.Selections[len(h.Selections)-1] }
+func (h *selectionHistory) current() *selection { return &h.Selections[len(h.Selections)-1] }
 
 // forget marks the history as incomplete up to a position.
-func (h *history) forget(until events.Position) {
+func (h *selectionHistory) forget(until events.Position) {
 	if until.Compare(h.Forgotten) > 0 {
 		h.Forgotten = until
 	}
 }
 
 // findReplayEnd returns the position up to which the current topics were consumed before the current selection.
-func (h *history) findReplayEnd() (end events.Position) {
+func (h *selectionHistory) findReplayEnd() (end events.Position) {
 	for _, s := range h.Selections[:len(h.Selections)-1] {
 		if len(subtract(h.current().Topics, s.Topics)) == 0 {
 			end = laterPosition(end, s.Until)
@@ -108,7 +108,7 @@ func (h *history) findReplayEnd() (end events.Position) {
 
 // excludesEvent reports whether an event after the cursor can't be lost, because the current selection masks it or an
 // earlier one has consumed it. h may be nil.
-func (h *history) excludesEvent(topic string, at events.Position) bool {
+func (h *selectionHistory) excludesEvent(topic string, at events.Position) bool {
 	if h == nil {
 		return false
 	}
@@ -120,10 +120,10 @@ func (h *history) excludesEvent(topic string, at events.Position) bool {
 // maxSkips limits the skips in a history. The oldest are dropped.
 const maxSkips = 16
 
-func (h *history) setSkips(skips []skip) { h.Skips = skips[max(0, len(skips)-maxSkips):] }
+func (h *selectionHistory) setSkips(skips []skip) { h.Skips = skips[max(0, len(skips)-maxSkips):] }
 
 // findSkip returns the index of the skip that contains a position, or -1. h may be nil.
-func (h *history) findSkip(at events.Position) int {
+func (h *selectionHistory) findSkip(at events.Position) int {
 	if h == nil {
 		return -1
 	}
@@ -131,7 +131,7 @@ func (h *history) findSkip(at events.Position) int {
 }
 
 // removeSkips takes the range (after, until] out of the skips. A nil until is the end of the log.
-func (h *history) removeSkips(after events.Position, until *events.Position) {
+func (h *selectionHistory) removeSkips(after events.Position, until *events.Position) {
 	var rest []skip
 	for _, s := range h.Skips {
 		before, later := s, s
@@ -163,7 +163,7 @@ type SkippedRange struct {
 }
 
 // listSkips returns the skips of the webhook id, without their numbers of events. h may be nil.
-func (h *history) listSkips(id string) (ranges []SkippedRange) {
+func (h *selectionHistory) listSkips(id string) (ranges []SkippedRange) {
 	if h == nil {
 		return nil
 	}
@@ -174,7 +174,7 @@ func (h *history) listSkips(id string) (ranges []SkippedRange) {
 }
 
 // hasOnlyRule reports whether the event ref was read under the event_types and filter of s, and under no others.
-func (h *history) hasOnlyRule(s *spec, ref string) (wasRead bool) {
+func (h *selectionHistory) hasOnlyRule(s *spec, ref string) (wasRead bool) {
 	_, _, at, _ := eventlog.ParseRef(ref)
 	for i, sel := range h.Selections {
 		if at.Compare(sel.After) <= 0 || i < len(h.Selections)-1 && at.Compare(sel.Until) > 0 {

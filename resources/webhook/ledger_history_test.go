@@ -91,7 +91,7 @@ func (s *editFixture) decide(do Action, c Choice) {
 	s.t.Helper()
 	plan, err := s.operator.Plan(s.ctx, "w", do, c)
 	if err == nil {
-		_, err = s.operator.Carry(s.ctx, plan)
+		_, err = s.operator.Execute(s.ctx, plan)
 	}
 	if err != nil {
 		s.t.Fatal(err)
@@ -219,7 +219,7 @@ func TestTestEvent(t *testing.T) {
 	if r, body := s.rec.last(t); body != `{"text":"hi"}` || r.Header.Get(headerTest) != "true" {
 		t.Errorf("the receiver got %s with %v", body, r.Header)
 	}
-	if d, err := s.operator.Look(s.ctx, "w"); err != nil || len(d.Events)+len(d.Attempts) > 0 || !d.FailingSince.IsZero() {
+	if d, err := s.operator.ReadDeliveries(s.ctx, "w"); err != nil || len(d.Events)+len(d.Attempts) > 0 || !d.FailingSince.IsZero() {
 		t.Errorf("on record is %+v, %v", d, err)
 	}
 }

@@ -36,7 +36,7 @@ type loop struct {
 }
 
 // newLoop returns a loop with an empty lane. The run uses the connection slots conns.
-func newLoop(sc *scope, conns *httpclient.Places) *loop {
+func newLoop(sc *scope, conns *httpclient.ReservedSlots) *loop {
 	sc.copied, sc.abandoned = make(chan string), make(chan struct{})
 	lp := &loop{
 		scope: sc, admission: newAdmission(sc, conns), status: &statusReporter{scope: sc},
@@ -44,7 +44,7 @@ func newLoop(sc *scope, conns *httpclient.Places) *loop {
 		results:  make(chan attemptResult, sc.spec.Concurrency),
 		tests:    testEvents{results: make(chan finishedTest)},
 	}
-	lp.lane = newLane(sc.spec, &lp.admission.pacer, sc.claim.SpecRev, sc.claim.Epoch, lp.status.recordFate)
+	lp.lane = newLane(sc.spec, &lp.admission.throttle, sc.claim.SpecRev, sc.claim.Epoch, lp.status.recordFate)
 	if topics, ok := sc.source.(*topicSource); ok {
 		lp.lane.hasLeftLog = topics.IsGone
 	}
@@ -74,13 +74,13 @@ const firstWriteDelay = 100 * time.Millisecond
 func (lp *loop) run() error {
 	defer lp.reportUnrecorded()
 	defer lp.status.setGauges(gauges{})
-	defer lp.admission.describeHostLimit().Join(lp.env.Budgets)()
+	defer lp.admission.describeHostLimit().Join(lp.env.ConnectLimiter)()
 	defer lp.admission.close()
 	defer lp.reader.adoptSkips() // removes the run from lazyCursors
 	defer lp.group.Wait()
 	defer close(lp.abandoned)
 	defer lp.writer.closeGates()
-	lp.asked, lp.status.lossCheckAt = lp.runState.Asked(), time.Now()
+	lp.asked, lp.status.lossCheckAt = lp.runState.WatchAsks(), time.Now()
 	lp.reader.seek()
 	defer lp.reader.stop()
 	firstWriteAt := time.Now().Add(firstWriteDelay)
@@ -129,7 +129,7 @@ func (lp *loop) run() error {
 // event is left in doubt. It is therefore put off while there are any, because unanswered ones last until their
 // timeout.
 func (lp *loop) describeStall() stall.Error {
-	unanswered := cmp.Or(lp.reader.unanswered, lp.lane.pacer.unanswered)
+	unanswered := cmp.Or(lp.reader.unanswered, lp.lane.throttle.unanswered)
 	if !unanswered.HasBegun() || lp.lane.disabled != nil {
 		return stall.Error{}
 	}
@@ -241,7 +241,7 @@ func (lp *loop) send(d *delivery, gate *intentGate) {
 			return
 		}
 		lp.env.Meter.Attempt(o.metricLabel(), o.duration)
-		if o.verdict != delivered {
+		if o.effect != delivered {
 			lp.env.Meter.Rates.Count(lp.claim.Key, rates.Errors, 1)
 		} else {
 			lp.env.Meter.Rates.Record(lp.claim.Key, lp.claim.Epoch, time.Now(), e.ID, e.Data)
@@ -274,10 +274,10 @@ func (lp *loop) handleResult(r attemptResult) {
 	if r.eventSize > lp.reader.use.eventSize { // the reader has not seen the events of retries
 		lp.reader.use.recordSize(r.eventSize)
 	}
-	if r.unsentErr == nil && r.outcome.verdict != unsendable {
-		lp.lane.pacer.recordAnswer(r.outcome.err, now)
+	if r.unsentErr == nil && r.outcome.effect != unsendable {
+		lp.lane.throttle.recordAnswer(r.outcome.err, now)
 	}
-	wasFailing, failingSince := lp.lane.pacer.failures > 0, lp.lane.pacer.failingSince
+	wasFailing, failingSince := lp.lane.throttle.failures > 0, lp.lane.throttle.failingSince
 	switch {
 	case fence.Ended(lp.claim.Held):
 		// The outcome can't be written to the ledger; reportUnrecorded passes it on.
@@ -292,10 +292,10 @@ func (lp *loop) handleResult(r attemptResult) {
 	case r.isProbe:
 		lp.lane.finishProbe(r.delivery, r.probeResult, r.outcome.err, now)
 		if r.probeResult == probeSeen {
-			lp.status.notifyTransition(wasFailing, failingSince, outcome{verdict: delivered}, now)
+			lp.status.notifyTransition(wasFailing, failingSince, outcome{effect: delivered}, now)
 		}
 	default:
-		if r.outcome.verdict == delivered {
+		if r.outcome.effect == delivered {
 			lp.status.recordDelivery(r.eventTime, now)
 		}
 		lp.lane.finishAttempt(r.delivery, r.outcome, now)

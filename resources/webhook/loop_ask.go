@@ -79,7 +79,7 @@ func (lp *loop) prepareInBackground(ask *state.Ask, all []candidate) {
 	})
 }
 
-// takeAsk repeats state.Page.Take until etcd answers. It returns false if the run ends first.
+// takeAsk repeats state.RunState.Take until etcd answers. It returns false if the run ends first.
 func (lp *loop) takeAsk(ask state.Ask) bool {
 	for lp.ctx.Err() == nil {
 		if isTaken, err := lp.runState.Take(lp.ctx, ask); err == nil {
@@ -156,7 +156,7 @@ func (lp *loop) startTest(ask state.Ask, t testAsk) {
 		if denied == nil {
 			o = lp.sender.attempt(ctx, e, 0, lp.claim.Epoch, nil)
 		}
-		result := TestResult{ID: e.ID, Delivered: o.verdict == delivered, Took: o.duration.Round(time.Millisecond).String(), Status: o.status, Response: o.body}
+		result := TestResult{ID: e.ID, Delivered: o.effect == delivered, Took: o.duration.Round(time.Millisecond).String(), Status: o.status, Response: o.body}
 		if o.err != nil {
 			result.Error = o.err.Error()
 		}

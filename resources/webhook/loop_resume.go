@@ -33,7 +33,7 @@ func (lp *loop) resume() error {
 	last := found.cursor
 	var origin control.Origin
 	if last == nil || last.Spec < lp.claim.SpecRev {
-		if origin, err = control.ReadOrigin(lp.claim.Held, lp.env.Book.Store(), lp.claim.Key); err != nil {
+		if origin, err = control.ReadOrigin(lp.claim.Held, lp.env.Batcher.Store(), lp.claim.Key); err != nil {
 			return err
 		}
 	}

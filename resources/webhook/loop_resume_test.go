@@ -98,7 +98,7 @@ func TestWebhookThatIsPutAgain(t *testing.T) {
 			r.hold("w", rec.URL, spec+c.changes)
 			r.publish(6, 1)
 			r.awaitSettled("w", 6)
-			d, err := NewOperator(r.store).Look(r.ctx, "w")
+			d, err := NewOperator(r.store).ReadDeliveries(r.ctx, "w")
 			skipped := 0
 			for _, s := range d.Skipped {
 				skipped += s.Events
@@ -142,7 +142,7 @@ func replayPositions(ctx context.Context, t testing.TB, store *lease.Store, sinc
 	operator := NewOperator(store)
 	plan, err := operator.Plan(ctx, "w", Replay, Choice{After: &after, Until: &last})
 	if err == nil {
-		_, err = operator.Carry(ctx, plan)
+		_, err = operator.Execute(ctx, plan)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -181,7 +181,7 @@ func TestDuringTheReplayOfARange(t *testing.T) {
 			r.hold("w", rec.URL, `, "start": "now"`)
 			r.publish(6, 1)
 			r.awaitSettled("w", 6)
-			if d, err := operator.Look(r.ctx, "w"); err != nil || len(d.Skipped) != 2 || d.Skipped[0].Events != 1 || d.Skipped[1].Events != 2 {
+			if d, err := operator.ReadDeliveries(r.ctx, "w"); err != nil || len(d.Skipped) != 2 || d.Skipped[0].Events != 1 || d.Skipped[1].Events != 2 {
 				t.Errorf("the skipped ranges are %+v, with the error %v; want one event and two", d.Skipped, err)
 			}
 		})
@@ -210,7 +210,7 @@ func TestSkippedEventsAreShownUntilTheyAreReplayed(t *testing.T) {
 	}
 	expect := func(events int) SkippedRange {
 		t.Helper()
-		d, err := operator.Look(r.ctx, "w")
+		d, err := operator.ReadDeliveries(r.ctx, "w")
 		if err != nil || len(d.Skipped) != min(events, 1) || events > 0 && d.Skipped[0].Events != events {
 			t.Fatalf("the skipped ranges are %+v, with the error %v; want %d events", d.Skipped, err, events)
 		}

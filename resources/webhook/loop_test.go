@@ -43,11 +43,11 @@ type nodeFixture struct {
 
 func newNodeFixture(t testing.TB) *nodeFixture {
 	t.Helper()
-	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints()})
+	store, batcher := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints()})
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	s := &nodeFixture{t: t, ctx: ctx, store: store, conditions: make(chan cluster.Condition, 1000), count: metertest.New()}
-	log, clients := eventlog.Open(store, eventlog.Options{}), httpclient.NewClients(&egress.Guard{AllowLoopback: true}, nil)
-	t.Cleanup(clients.Close)
+	log, pools := eventlog.Open(store, eventlog.Options{}), httpclient.NewPools(&egress.Guard{AllowLoopback: true}, nil)
+	t.Cleanup(pools.Close)
 	var running sync.WaitGroup
 	t.Cleanup(func() { cancel(); running.Wait() })
 	batches := make(chan cluster.Batch)
@@ -59,10 +59,10 @@ func newNodeFixture(t testing.TB) *nodeFixture {
 	})
 	running.Go(func() { _ = log.Run(ctx) })
 	c := kindenv.Offline()
-	c.Guard.AllowLoopback, c.Topics, c.Book = true, log, book
+	c.Guard.AllowLoopback, c.Topics, c.Batcher = true, log, batcher
 	c.Meter = s.count.Meter
 	s.runner = New(kindenv.New(c))
-	s.runner.env.Clients = clients
+	s.runner.env.HTTP = pools
 	return s
 }
 

@@ -37,8 +37,8 @@ func NewLossRecorder(store *lease.Store, fence cluster.Guard, meter metrics.Mete
 // subscriber is the stored state of a webhook that decides which events it loses.
 type subscriber struct {
 	needs    []Need
-	history  *history // may be nil
-	rule     *spec    // nil if the webhook selects every event
+	history  *selectionHistory // may be nil
+	rule     *spec             // nil if the webhook selects every event
 	before   trimmedRecord
 	record   trimmedRecord
 	lostSpan span // of this batch
@@ -176,7 +176,7 @@ func newSubscriber(specRecord, cursorRecord, selections cluster.Record) *subscri
 		s.needs = NeedsOf(specRecord.Value, specRecord.Created, need)
 	}
 	rule, err := parseSpec(specRecord.Value)
-	if err != nil && !cluster.IsOverlooked(err) {
+	if err != nil && !cluster.IsTolerated(err) {
 		rule = &spec{}
 		if s.history != nil && rule.Filter.UnmarshalText([]byte(s.history.current().Filter)) == nil {
 			rule.EventTypes = s.history.current().Types

@@ -47,7 +47,7 @@ func (r *rig) recordTrim(batch string) {
 // expectLosses checks the numbers of the lost events of the webhook w, and returns its deliveries.
 func (r *rig) expectLosses(unread, unsettled int) Deliveries {
 	r.t.Helper()
-	d, err := NewOperator(r.store).Look(r.ctx, "w")
+	d, err := NewOperator(r.store).ReadDeliveries(r.ctx, "w")
 	if err != nil || d.Lost == nil || d.Lost.Events != unread || d.Lost.Unsettled != unsettled || d.Lost.Uncounted != 0 {
 		r.t.Fatalf("the webhook has lost %v (%v); want %d unread and %d unsettled events", d.Lost, err, unread, unsettled)
 	}

@@ -25,7 +25,7 @@ func TestNginxBeforeAReceiver(t *testing.T) {
 				HTTP2: protocol == "http2", Directives: "keepalive_requests 7;",
 			})
 			s := senderTo(t, "https://"+nginx.Address, `, "tls": {"ca_file": "`+a.Cert("ca")+`", "server_name": "hooks.example"}`)
-			for s.try(t.Context()).verdict != delivered { // nginx is starting
+			for s.try(t.Context()).effect != delivered { // nginx is starting
 				if t.Context().Err() != nil {
 					t.Fatal("nginx does not start")
 				}

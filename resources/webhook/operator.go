@@ -34,7 +34,7 @@ var (
 // Operator inspects the deliveries of webhooks, and requests that holders replay or drop events. It needs only the
 // store, so it works outside a node. It is safe for concurrent use.
 type Operator struct {
-	// Timeout is how long Carry waits for a holder that makes no progress. It may be changed before the first call.
+	// Timeout is how long Execute waits for a holder that makes no progress. It may be changed before the first call.
 	Timeout time.Duration
 
 	store *lease.Store
@@ -48,9 +48,9 @@ func NewOperator(store *lease.Store) *Operator {
 	return &Operator{Timeout: DefaultTimeout, store: store}
 }
 
-// Look returns the state of a webhook's deliveries. The error is cluster.ErrNoResource if the webhook has neither a
-// spec nor a ledger.
-func (o *Operator) Look(ctx context.Context, id string) (Deliveries, error) {
+// ReadDeliveries returns the state of a webhook's deliveries. The error is cluster.ErrNoResource if the webhook has
+// neither a spec nor a ledger.
+func (o *Operator) ReadDeliveries(ctx context.Context, id string) (Deliveries, error) {
 	l, d, err := o.loadDeliveries(ctx, id)
 	if d.Skipped = l.history.listSkips(id); err != nil || len(d.Topics) == 0 {
 		return d, err
@@ -79,7 +79,7 @@ func (o *Operator) Look(ctx context.Context, id string) (Deliveries, error) {
 	return d, err
 }
 
-// loadDeliveries is like Look, but without the backlog and the skipped ranges. It also returns the ledger.
+// loadDeliveries is like ReadDeliveries, but without the backlog and the skipped ranges. It also returns the ledger.
 func (o *Operator) loadDeliveries(ctx context.Context, id string) (ledger, Deliveries, error) {
 	l, err := o.loadLedger(ctx, id)
 	d := newDeliveries(l)
@@ -258,7 +258,7 @@ type Fate struct {
 }
 
 // Find returns the fate of the event whose id, topic/id or ref is name. The event must still be in the log or in the
-// ledger. Errors are ErrNoEvent, ErrWrong and those of Look.
+// ledger. Errors are ErrNoEvent, ErrWrong and those of ReadDeliveries.
 func (o *Operator) Find(ctx context.Context, id, name string) (Fate, error) {
 	l, d, err := o.loadDeliveries(ctx, id)
 	if err != nil {
@@ -340,7 +340,7 @@ type testAsk struct {
 
 // Test makes the holder send one test event, with the webhook's credentials, signature, transform and network rules.
 // The event bypasses filter, queue, limits and breaker, is sent even by a disabled webhook, and is never retried.
-// Errors are those of Carry; a failed request is returned as a result.
+// Errors are those of Execute; a failed request is returned as a result.
 func (o *Operator) Test(ctx context.Context, id string, e TestEvent) (TestResult, error) {
 	ask := testAsk{Do: actionTest, TestEvent: e, ID: "test_" + strings.ToLower(rand.Text())}
 	if _, err := o.loadLedger(ctx, id); err != nil {
@@ -351,7 +351,7 @@ func (o *Operator) Test(ctx context.Context, id string, e TestEvent) (TestResult
 		ask.Timeout = cluster.Duration(max(left-answerMargin, left/2).Round(100 * time.Millisecond))
 	}
 	k := cluster.Key{Kind: Kind, ID: id}
-	if _, err := state.Request(ctx, o.store, k, ask); err != nil {
+	if _, err := state.SubmitAsk(ctx, o.store, k, ask); err != nil {
 		return TestResult{}, err
 	}
 	paths := make([]string, maxTestResults)

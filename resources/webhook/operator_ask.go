@@ -31,24 +31,24 @@ func CheckRunning(r *control.Resource) error {
 }
 
 // Retry requests an immediate attempt for every waiting event, and returns the number of those events. Unless no event
-// is waiting, it blocks as Carry does.
+// is waiting, it blocks as Execute does.
 func (o *Operator) Retry(ctx context.Context, id string) (n int, err error) {
 	p, err := o.Plan(ctx, id, Replay, Choice{All: Waiting})
 	if err != nil || len(p.Events)+p.Gone+p.Withheld == 0 {
 		return 0, err
 	}
-	return o.Carry(ctx, p)
+	return o.Execute(ctx, p)
 }
 
-// Carry submits a plan to the webhook's holder, and returns the number of events affected. These are only events of the
-// plan, and only those that have not changed since. The number is 0 for the replay of a range of the log, where it is
-// unknown. Carry updates p.Withheld, p.Unchecked and p.Gone.
+// Execute submits a plan to the webhook's holder, and returns the number of events affected. These are only events of
+// the plan, and only those that have not changed since. The number is 0 for the replay of a range of the log, where it
+// is unknown. Execute updates p.Withheld, p.Unchecked and p.Gone.
 //
-// Carry blocks until the holder has stored the result. If ctx ends first, or the holder makes no progress for
+// Execute blocks until the holder has stored the result. If ctx ends first, or the holder makes no progress for
 // o.Timeout, the error is state.ErrUnanswered or state.ErrUnconfirmed, and names the holder. ErrRefused is wrapped with
 // the holder's reason for the first event that it refuses, which doesn't stop the others. The events that were affected
 // before an error stay so, and the error has their number.
-func (o *Operator) Carry(ctx context.Context, p *Plan) (done int, err error) {
+func (o *Operator) Execute(ctx context.Context, p *Plan) (done int, err error) {
 	var sum askResult
 	var refusal error
 	for i := 0; i < len(p.asks) && err == nil; i++ {
@@ -71,7 +71,7 @@ func (o *Operator) Carry(ctx context.Context, p *Plan) (done int, err error) {
 // submit sends a request to the holder of the webhook id if the guards hold, and adds the numbers of its result to sum.
 func (o *Operator) submit(ctx context.Context, id string, a Ask, sum *askResult, guards ...cluster.Guard) error {
 	k := cluster.Key{Kind: Kind, ID: id}
-	rev, err := state.RequestWithin(ctx, o.Timeout, o.store, k, a, guards...)
+	rev, err := state.SubmitAskWithin(ctx, o.Timeout, o.store, k, a, guards...)
 	if err != nil {
 		return err
 	}

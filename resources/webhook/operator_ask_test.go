@@ -57,7 +57,7 @@ func (w *failingWebhook) mustPlan(do Action, c Choice) *Plan {
 
 func (w *failingWebhook) expectDone(p *Plan, want int) {
 	w.t.Helper()
-	if n, err := w.Carry(w.ctx, p); n != want || err != nil {
+	if n, err := w.Execute(w.ctx, p); n != want || err != nil {
 		w.t.Fatalf("%s affected %d events (%v); want %d", p.Do, n, err, want)
 	}
 }
@@ -134,7 +134,7 @@ func TestOnlyTheFirstOperatorDecides(t *testing.T) {
 			w.awaitOnly(c.s, left)
 			sent := w.receiver.counts()[eventID(0)]
 
-			if n, err := w.Carry(w.ctx, named); n != 0 || !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), c.want) {
+			if n, err := w.Execute(w.ctx, named); n != 0 || !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("the holder answered %d, %v; want a refusal with %q", n, err, c.want)
 			}
 			w.expectDone(byState, 0)
@@ -165,7 +165,7 @@ func TestARefusalDoesNotStopALongList(t *testing.T) {
 	}
 	p := w.mustPlan(Drop, all)
 	w.expectDone(w.mustPlan(Drop, Choice{Events: all.Events[:1]}), 1)
-	done, err := w.Carry(w.ctx, p)
+	done, err := w.Execute(w.ctx, p)
 	if want := fmt.Sprintf("done for %d of %d events", n-1, n); done != n-1 || !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), want) {
 		t.Fatalf("%d events were dropped (%v); want a refusal with %q", done, err, want)
 	}
@@ -202,15 +202,15 @@ func TestAWithdrawnRequestIsNotCarriedOut(t *testing.T) {
 	endpoints := etcdtest.Start(t).Endpoints()
 	r := newRig(t, endpoints)
 	lagging := laggingStore{r.store, make(chan struct{})}
-	r.runner.env.Book = state.New(lagging, state.Options{})
+	r.runner.env.Batcher = state.New(lagging, state.Options{})
 	var running sync.WaitGroup
-	running.Go(func() { _ = r.runner.env.Book.Run(t.Context()) })
+	running.Go(func() { _ = r.runner.env.Batcher.Run(t.Context()) })
 	t.Cleanup(running.Wait)
 	w := newFailingWebhook(r, Dead, 3)
 	w.status.Store(http.StatusOK)
 	for i, do := range []Action{Replay, Drop} {
 		p := w.mustPlan(do, Choice{Events: []string{eventID(i)}})
-		if _, err := w.Carry(etcdtest.ContextUntilPut(t, endpoints, "/drm/asks/"), p); !errors.Is(err, state.ErrUnanswered) {
+		if _, err := w.Execute(etcdtest.ContextUntilPut(t, endpoints, "/drm/asks/"), p); !errors.Is(err, state.ErrUnanswered) {
 			t.Errorf("the %s returned %v; want that it was withdrawn", do, err)
 		}
 	}

@@ -37,7 +37,7 @@ type Choice struct {
 	Before time.Time
 }
 
-// Plan describes a replay or a drop before Carry submits it to the webhook's holder.
+// Plan describes a replay or a drop before Execute submits it to the webhook's holder.
 type Plan struct {
 	Do     Action     `json:"do"`
 	Events []Delivery `json:"events"` // the events to replay or drop; those already delivered have no State
@@ -96,7 +96,7 @@ func (p *Plan) sightEvents(l ledger) (all []sighting) {
 func (c Choice) isLater(created int64) bool { return c.AsOf != 0 && created > c.AsOf }
 
 // Plan resolves c to the events that the action would affect. It changes nothing. Errors are ErrWrong, ErrNoEvent,
-// those of Look, and ErrRefused if the events have changed since the operator saw them.
+// those of ReadDeliveries, and ErrRefused if the events have changed since the operator saw them.
 func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*Plan, error) {
 	if err := c.validate(do); err != nil {
 		return nil, err
@@ -401,7 +401,7 @@ func (o *Operator) excludeWithheld(ctx context.Context, p *Plan, l ledger, c Cho
 		return
 	}
 	s, err := parseSpec(stored[0].Value)
-	if err != nil && !cluster.IsOverlooked(err) {
+	if err != nil && !cluster.IsTolerated(err) {
 		return
 	}
 	l.inferMatches(s)

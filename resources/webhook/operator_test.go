@@ -79,10 +79,10 @@ func newPopulatedFixture(t *testing.T) *operatorFixture {
 	return o
 }
 
-// Look lists each event once, in its state, and counts the backlog.
+// ReadDeliveries lists each event once, in its state, and counts the backlog.
 func TestDeliveriesAreShown(t *testing.T) {
 	o := newPopulatedFixture(t)
-	d, err := o.Look(t.Context(), "shop")
+	d, err := o.ReadDeliveries(t.Context(), "shop")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,13 +100,13 @@ func TestDeliveriesAreShown(t *testing.T) {
 	if left := narrow.Narrow(nil, time.Now().Add(-time.Hour), 2); left != 1 || len(narrow.Events) != 2 || len(narrow.Attempts) != 1 {
 		t.Errorf("of the last hour, two at the most: %d left out of %+v", left, narrow)
 	}
-	if d, err = o.Look(t.Context(), "shop"); err != nil {
+	if d, err = o.ReadDeliveries(t.Context(), "shop"); err != nil {
 		t.Fatal(err)
 	}
 	if d.Narrow([]State{Dead, Sending}, time.Time{}, 0); len(d.Events) != 2 {
 		t.Errorf("dead and sending: %+v", d.Events)
 	}
-	if _, err := o.Look(t.Context(), "shpo"); !errors.Is(err, cluster.ErrNoResource) {
+	if _, err := o.ReadDeliveries(t.Context(), "shpo"); !errors.Is(err, cluster.ErrNoResource) {
 		t.Errorf("a webhook that is not there: %v", err)
 	}
 }
@@ -186,7 +186,7 @@ func TestEventsOfAnExternalSource(t *testing.T) {
 	const ref, settled = "0000000000000007~orders~o-1", "0000000000000006~orders~o-0"
 	o.putState(cursorName, cursor{At: events.Position{Rev: 9}})
 	o.putState(deadDir+ref, entry{Attempt: 1, Since: time.Now()})
-	if d, err := o.Look(t.Context(), "shop"); err != nil || d.Backlog != nil || d.Counts[Dead] != 1 || d.Cursor != "9" {
+	if d, err := o.ReadDeliveries(t.Context(), "shop"); err != nil || d.Backlog != nil || d.Counts[Dead] != 1 || d.Cursor != "9" {
 		t.Errorf("%+v, %v", d, err)
 	}
 	if p, err := o.Plan(t.Context(), "shop", Replay, Choice{Events: []string{"o-1", settled}, Again: true}); err != nil || len(p.asks[0].Seen) != 2 || p.asks[0].Seen[1].Event != settled {
@@ -238,7 +238,7 @@ func TestManyEventsAreChosen(t *testing.T) {
 			t.Errorf("%s %+v: %+v, %v", wrong.do, wrong.c, p, err)
 		}
 	}
-	if n, err := o.Carry(etcdtest.ContextUntilPut(t, o.etcd, "/drm/asks/"), plan(Drop, Choice{All: Dead})); n != 0 || !errors.Is(err, state.ErrUnanswered) || !strings.Contains(err.Error(), "no node holds it") {
+	if n, err := o.Execute(etcdtest.ContextUntilPut(t, o.etcd, "/drm/asks/"), plan(Drop, Choice{All: Dead})); n != 0 || !errors.Is(err, state.ErrUnanswered) || !strings.Contains(err.Error(), "no node holds it") {
 		t.Errorf("an unhandled request: %d, %v", n, err)
 	}
 }

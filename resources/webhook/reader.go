@@ -233,7 +233,7 @@ type topicSource struct {
 	*eventlog.Log
 	names        []string
 	key          cluster.Key // of the webhook
-	subscription *eventlog.Feed
+	subscription *eventlog.Subscription
 }
 
 // Origin implements source. It returns the position at which the webhook was created, so that no event published since
@@ -273,7 +273,7 @@ func (s *sourceSpec) UnmarshalJSON(b []byte) error {
 		Type any `json:"type"`
 	}
 	if err := json.Unmarshal(b, &head); err != nil || head.Type != sourceJetStream {
-		return specs.Wrong("type", fmt.Sprintf("must be %q, the only supported type; for the cluster's own events, use topics instead of source", sourceJetStream))
+		return specs.Invalid("type", fmt.Sprintf("must be %q, the only supported type; for the cluster's own events, use topics instead of source", sourceJetStream))
 	}
 	s.jetstream = &natslog.Spec{}
 	return specs.Decode(b, s.jetstream)

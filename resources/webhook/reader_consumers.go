@@ -81,7 +81,7 @@ func (r *reader) startRemovals() {
 // removeConsumer tries to delete a consumer until that succeeds, the attempts are used up, or ctx ends.
 func (r *reader) removeConsumer(ctx context.Context, record natslog.ConsumerRecord) {
 	for delay := removalDelay; ; delay *= 20 {
-		remover := natslog.Remover{Conns: r.env.NATS, Store: r.env.Book.Store(), Logger: r.env.Log, Successor: r.stream}
+		remover := natslog.Remover{Conns: r.env.NATS, Store: r.env.Batcher.Store(), Logger: r.env.Log, Successor: r.stream}
 		err := remover.Remove(ctx, r.claim.Key, record, func() error { return fence.Cause(r.claim.Held) })
 		record.Attempts++
 		if err == nil || record.Attempts >= natslog.MaxRemovalAttempts || fence.Wait(ctx, delay) != nil {

@@ -179,7 +179,7 @@ func TestSkippedRangeOfAStream(t *testing.T) {
 			end()
 		}
 	}
-	d, err := NewOperator(s.store).Look(s.ctx, "w")
+	d, err := NewOperator(s.store).ReadDeliveries(s.ctx, "w")
 	if err != nil || len(d.Skipped) != 1 {
 		t.Fatalf("the skipped ranges are %+v, with the error %v; want one", d.Skipped, err)
 	}
@@ -479,14 +479,14 @@ func TestAStreamsDeadLetterThatIsGoneIsNotReplayed(t *testing.T) {
 	}
 	o := NewOperator(s.store)
 	p := &Plan{id: "w", asks: []Ask{{Do: Replay, All: Dead}}}
-	if n, err := o.Carry(s.ctx, p); n != 0 || p.Gone != 1 || err != nil {
+	if n, err := o.Execute(s.ctx, p); n != 0 || p.Gone != 1 || err != nil {
 		t.Errorf("replayed %d events, and %d are gone (%v); want none, one that is gone, and no error", n, p.Gone, err)
 	}
 	f, err := o.Find(s.ctx, "w", "a")
 	if err != nil || f.State != Dead || !f.Gone {
 		t.Errorf("the event is %+v (%v); want a dead letter that is gone", f, err)
 	}
-	if _, err := o.Carry(s.ctx, &Plan{id: "w", asks: []Ask{{Do: Replay, Event: f.Event}}}); !errors.Is(err, ErrRefused) {
+	if _, err := o.Execute(s.ctx, &Plan{id: "w", asks: []Ask{{Do: Replay, Event: f.Event}}}); !errors.Is(err, ErrRefused) {
 		t.Errorf("the replay by name returned %v; want a refusal", err)
 	}
 }

@@ -57,7 +57,7 @@ func (u *memoryUse) estimateRequest() int64 { return 2 * max(u.eventSize, eventO
 // judgeReceiver returns the state that decides the run's share.
 func (r *reader) judgeReceiver(now time.Time) footprint.SinkState {
 	switch l := r.lane; {
-	case l.disabled != nil || l.pacer.failures > 0 || now.Sub(r.use.movedAt) >= blockedAfter:
+	case l.disabled != nil || l.throttle.failures > 0 || now.Sub(r.use.movedAt) >= blockedAfter:
 		return footprint.Blocked
 	case len(l.recentDeliveries) == 0:
 		return footprint.Untried

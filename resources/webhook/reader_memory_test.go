@@ -29,7 +29,7 @@ func TestHangingWebhooksGiveUpTheirMemory(t *testing.T) {
 	wait.Until(t, "the queue is charged", func() bool { return len(hanging.counts()) == 4 && budget.Used() >= 8*size })
 	others := 2 * budget.Size()
 	budget.RecordUse(0, others)
-	if _, err := NewOperator(r.store).Carry(r.ctx, &Plan{id: "hanging", asks: []Ask{{Do: Drop, All: Dead}}}); err != nil { // wakes a run that is blocked already
+	if _, err := NewOperator(r.store).Execute(r.ctx, &Plan{id: "hanging", asks: []Ask{{Do: Drop, All: Dead}}}); err != nil { // wakes a run that is blocked already
 		t.Fatal(err)
 	}
 	r.hold("healthy", newReceiver(t, respondStatus(http.StatusOK)).URL, "")

@@ -43,12 +43,12 @@ func (c *parseCache) newParser(filter string) func(*events.Event) any {
 		return func(*events.Event) any { return nil }
 	}
 	return func(e *events.Event) any {
-		return c.findParse(parseKey{e.At.Rev, maphash.Bytes(parseSeed, e.Data), name}, e.Data, members)()
+		return c.ensureParse(parseKey{e.At.Rev, maphash.Bytes(parseSeed, e.Data), name}, e.Data, members)()
 	}
 }
 
-// findParse returns the function that parses the data of key on its first call.
-func (c *parseCache) findParse(key parseKey, data []byte, members []string) func() any {
+// ensureParse returns the function that parses the data of key on its first call.
+func (c *parseCache) ensureParse(key parseKey, data []byte, members []string) func() any {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if parse := c.newer[key]; parse != nil {

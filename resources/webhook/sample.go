@@ -27,7 +27,7 @@ func RunSample(ctx context.Context, env *kindenv.Env) error {
 		return err
 	}
 	run.Observe(s)
-	cache := tokens.NewCache(ctx, env.Book, run.Claim)
+	cache := tokens.NewCache(ctx, env.Batcher, run.Claim)
 	defer cache.Close()
 	sender, topic := newSender(env, s, cache), "sample"
 	if len(s.Topics) > 0 {

@@ -25,7 +25,7 @@ type scope struct {
 	claim    cluster.Claim   // started work may continue until claim.Held ends
 	spec     *spec
 	source   source
-	runState *state.Page
+	runState *state.RunState
 	sender   *sender
 	tokens   *tokens.Cache
 	group    sync.WaitGroup // the run's goroutines, except the loop
@@ -55,7 +55,7 @@ func (sc *scope) makeAttempt(d *delivery, e events.Event, gate *intentGate) (out
 	}
 	switch {
 	case d.loginErr != nil:
-		return outcome{verdict: notSent, err: d.loginErr}, nil
+		return outcome{effect: notSent, err: d.loginErr}, nil
 	case gate == nil:
 		return attempt(nil), nil
 	}
@@ -100,7 +100,7 @@ func (sc *scope) findFirstEdit(ctx context.Context, last int64) (events.Position
 			return first, err
 		}
 		rev = before.Rev
-		if _, err := parseSpec(before.Value); err == nil || cluster.IsOverlooked(err) {
+		if _, err := parseSpec(before.Value); err == nil || cluster.IsTolerated(err) {
 			first.Rev = rev
 		}
 	}
@@ -114,7 +114,7 @@ func (sc *scope) explainGap(ctx context.Context, err error) error {
 		return err
 	}
 	for {
-		if found, readErr := sc.env.Book.Store().Read(ctx, cluster.StatePath(sc.claim.Key, TrimmedName)); readErr == nil {
+		if found, readErr := sc.env.Batcher.Store().Read(ctx, cluster.StatePath(sc.claim.Key, TrimmedName)); readErr == nil {
 			return &topicGapError{err, topics.subscription.CountLost(), parseTrimmed(found[0].Value, found[0].Rev)}
 		}
 		if stopped := fence.Wait(ctx, rereadDelay); stopped != nil {

@@ -37,16 +37,16 @@ const headerDirective = "Webhook-Delivery"
 // sender makes the HTTP requests of one webhook. It is safe for concurrent use.
 type sender struct {
 	spec       *spec
-	poster     *httpclient.Poster
+	client     *httpclient.Client
 	secrets    *secrets.Set
 	env        *kindenv.Env
 	timeoutErr error // the error of a request that exceeds the spec's timeout
 }
 
 func newSender(env *kindenv.Env, s *spec, cache *tokens.Cache) *sender {
-	poster := env.Clients.Open(&s.Target, s.Network, time.Duration(s.ConnectTimeout), cache)
+	client := env.HTTP.Open(&s.Target, s.Network, time.Duration(s.ConnectTimeout), cache)
 	timeoutErr := fmt.Errorf("no answer within %s (timeout)", time.Duration(s.Timeout))
-	return &sender{spec: s, poster: poster, secrets: cache.Secrets, env: env, timeoutErr: timeoutErr}
+	return &sender{spec: s, client: client, secrets: cache.Secrets, env: env, timeoutErr: timeoutErr}
 }
 
 // writeHook is a httpclient.Message.BeforeWrite, or nil.
@@ -80,24 +80,24 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64, b
 	signatures := secrets.NewSet(nil) // the run's Set keeps too few for concurrent requests
 	m, err := s.spec.buildRequest(e, signatures)
 	if err != nil {
-		return outcome{verdict: unsendable, err: err}
+		return outcome{effect: unsendable, err: err}
 	}
 	s.setCommonHeaders(m.Header, e.Extensions["traceparent"], epoch)
 	m.Header.Set(headerAttempt, strconv.Itoa(max(n, 1)))
-	m.Placed, m.BeforeWrite = n > 0, beforeWrite
+	m.HasSlot, m.BeforeWrite = n > 0, beforeWrite
 	if n == 0 {
 		m.Header.Set(headerTest, "true")
 	}
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
-	response, err := s.poster.Post(ctx, m)
+	response, err := s.client.Post(ctx, m)
 	if bad, ok := errors.AsType[eventError](err); ok {
-		return outcome{verdict: unsendable, err: bad}
+		return outcome{effect: unsendable, err: bad}
 	}
 	if failed, ok := errors.AsType[*httpclient.Error](err); ok && failed.Sent { // the receiver may have the complete request
-		return outcome{verdict: inDoubt, err: signatures.HideError(err), hungUp: ctx.Err() == nil}
+		return outcome{effect: inDoubt, err: signatures.HideError(err), hungUp: ctx.Err() == nil}
 	} else if err != nil {
-		return outcome{verdict: notSent, err: signatures.HideError(err)}
+		return outcome{effect: notSent, err: signatures.HideError(err)}
 	}
 	o := s.classifyResponse(response)
 	if o.err != nil || n == 0 {
@@ -108,8 +108,8 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64, b
 
 // ask fills in the placeholders of u and own, and sends a request without a body, with the headers h. In the URL, {id}
 // is replaced by the id of the event, if there is one.
-func (s *sender) ask(ctx context.Context, method string, u placeholder.URL[requestEnv], own placeholder.Headers[requestEnv], event exprEnv, h http.Header) (*httpclient.Answer, error) {
-	_, token, err := s.poster.Authorize(ctx)
+func (s *sender) ask(ctx context.Context, method string, u placeholder.URL[requestEnv], own placeholder.Headers[requestEnv], event exprEnv, h http.Header) (*httpclient.BufferedResponse, error) {
+	_, token, err := s.client.Authorize(ctx)
 	if err != nil {
 		return nil, &httpclient.Error{URL: httpx.RedactURL(u.Outline), Err: err}
 	}
@@ -124,7 +124,7 @@ func (s *sender) ask(ctx context.Context, method string, u placeholder.URL[reque
 	if err := f.FillHeaders(own, h, method, to, nil); err != nil {
 		return nil, err
 	}
-	return s.poster.Ask(ctx, method, to, h)
+	return s.client.Query(ctx, method, to, h)
 }
 
 // withTimeout returns a context that ends after the spec's timeout for one request.
@@ -150,35 +150,35 @@ func (s *sender) setDefaultAgent(h http.Header, own placeholder.Headers[requestE
 }
 
 // classifyResponse converts the receiver's response to an outcome.
-func (s *sender) classifyResponse(a *httpclient.Answer) outcome {
-	o := outcome{status: a.Status, verdict: delivered}
-	switch strings.ToLower(strings.TrimSpace(a.Header.Get(headerDirective))) {
+func (s *sender) classifyResponse(resp *httpclient.BufferedResponse) outcome {
+	o := outcome{status: resp.Status, effect: delivered}
+	switch strings.ToLower(strings.TrimSpace(resp.Header.Get(headerDirective))) {
 	case "disable":
 		o.directive = directiveDisable
 	case "abort-message":
 		o.directive = directiveAbort
 	}
-	if a.Accepted {
+	if resp.Accepted {
 		return o
 	}
-	o.verdict = refused
-	if specs.HasStatus(s.spec.InDoubtStatus, a.Status) || a.Unclear != nil {
-		o.verdict = inDoubt
+	o.effect = refused
+	if specs.HasStatus(s.spec.InDoubtStatus, resp.Status) || resp.Unclear != nil {
+		o.effect = inDoubt
 	}
-	o.retryAfter = httpx.RetryAfter(a.Header, time.Now(), time.Duration(s.spec.Retry.RetryAfterMax))
-	o.err = fmt.Errorf("call %s: the receiver answered %d %s", httpx.RedactURL(s.spec.URL.Outline), a.Status, http.StatusText(a.Status))
-	switch location := a.Header.Get("Location"); {
-	case a.Unclear != nil:
-		o.err = fmt.Errorf("%w: %w", o.err, a.Unclear)
-	case a.Status/100 == 2:
+	o.retryAfter = httpx.RetryAfter(resp.Header, time.Now(), time.Duration(s.spec.Retry.RetryAfterMax))
+	o.err = fmt.Errorf("call %s: the receiver answered %d %s", httpx.RedactURL(s.spec.URL.Outline), resp.Status, http.StatusText(resp.Status))
+	switch location := resp.Header.Get("Location"); {
+	case resp.Unclear != nil:
+		o.err = fmt.Errorf("%w: %w", o.err, resp.Unclear)
+	case resp.Status/100 == 2:
 		o.err = fmt.Errorf("%w, but success is false", o.err)
-	case a.ToLogin:
+	case resp.ToLogin:
 		o.err = fmt.Errorf("%w, to its login page; if that lasts, check auth", o.err)
-	case a.Status/100 == 3 && location != "":
+	case resp.Status/100 == 3 && location != "":
 		o.err = fmt.Errorf("%w, to %s; put the final address into url, or set success if the receiver has done its work",
 			o.err, httpx.RedactURL(location))
 	}
-	if a.Status == http.StatusGone && s.spec.Disable.On410 && !s.spec.urlVaries {
+	if resp.Status == http.StatusGone && s.spec.Disable.On410 && !s.spec.urlVaries {
 		o.directive = directiveDisable
 	}
 	return o
@@ -197,7 +197,7 @@ func (s *sender) excerptBody(body []byte, signatures *secrets.Set) string {
 func (s *sender) logIn(ctx context.Context) error {
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
-	if _, _, err := s.poster.Authorize(ctx); err != nil {
+	if _, _, err := s.client.Authorize(ctx); err != nil {
 		return truncateError(s.secrets.HideError(&httpclient.Error{URL: s.spec.RedactURL(s.spec.URL.Outline), Err: err}))
 	}
 	return nil

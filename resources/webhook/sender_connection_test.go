@@ -112,8 +112,8 @@ func TestObfuscatedAddresses(t *testing.T) {
 		}
 		o := openSender(t, spec, &egress.Guard{}).try(t.Context())
 		var unknown *net.DNSError
-		if o.verdict != notSent || !egress.IsBlocked(o.err) && !errors.As(o.err, &unknown) {
-			t.Errorf("%s: %d, %v", host, o.verdict, o.err)
+		if o.effect != notSent || !egress.IsBlocked(o.err) && !errors.As(o.err, &unknown) {
+			t.Errorf("%s: %d, %v", host, o.effect, o.err)
 		}
 	}
 }
@@ -139,7 +139,7 @@ func TestKeptConnectionDies(t *testing.T) {
 	for name, test := range map[string]struct {
 		fields       string
 		second       func(r *rawServer, from *bufio.Reader, conn net.Conn)
-		want         verdict
+		want         effect
 		posts, conns int64
 	}{
 		"expect_continue, before the body": {`"expect_continue"`, readHead, delivered, 2, 2},
@@ -159,8 +159,8 @@ func TestKeptConnectionDies(t *testing.T) {
 				})
 				s := senderTo(t, r.url, fields+`, "timeout": "5m", "connection": `+test.fields)
 				s.attempt(t.Context(), orderEvent(), 1, 41, nil).expect(t, delivered, "")
-				if o := s.attempt(t.Context(), orderEvent(), 2, 41, nil); o.verdict != test.want || r.posts.Load() != test.posts || r.conns.Load() != test.conns {
-					t.Errorf("%s, %s: verdict %d, %d requests on %d connections; want %d", name, key, o.verdict, r.posts.Load(), r.conns.Load(), test.want)
+				if o := s.attempt(t.Context(), orderEvent(), 2, 41, nil); o.effect != test.want || r.posts.Load() != test.posts || r.conns.Load() != test.conns {
+					t.Errorf("%s, %s: verdict %d, %d requests on %d connections; want %d", name, key, o.effect, r.posts.Load(), r.conns.Load(), test.want)
 				}
 			})
 		}
@@ -209,7 +209,7 @@ func TestHTTP2Once(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		first func(f *http2.Framer, stream uint32)
-		want  verdict
+		want  effect
 		heads int64 // complete requests
 	}{
 		"GOAWAY": {goAway, delivered, 2},
@@ -247,7 +247,7 @@ func TestHTTP1Required(t *testing.T) {
 	const code = http2.ErrCodeHTTP11Required
 	for name, test := range map[string]struct {
 		refuse func(f *http2.Framer) error
-		want   verdict
+		want   effect
 	}{
 		"RST_STREAM":              {func(f *http2.Framer) error { return f.WriteRSTStream(1, code) }, delivered},
 		"GOAWAY":                  {func(f *http2.Framer) error { return f.WriteGoAway(0, code, nil) }, delivered},
@@ -414,10 +414,10 @@ func sendDuringDeploys(t *testing.T, s *sender, deploy func(), came func() map[s
 				}
 				e := orderEvent()
 				e.ID = eventID(int(n))
-				o := outcome{verdict: notSent}
-				for tries := 1; o.verdict != delivered; tries++ {
-					if o = s.attempt(t.Context(), e, tries, 41, nil); o.verdict == inDoubt || o.verdict == refused || tries > 20 {
-						t.Errorf("%s: verdict %d after %d attempts: %v", e.ID, o.verdict, tries, o.err)
+				o := outcome{effect: notSent}
+				for tries := 1; o.effect != delivered; tries++ {
+					if o = s.attempt(t.Context(), e, tries, 41, nil); o.effect == inDoubt || o.effect == refused || tries > 20 {
+						t.Errorf("%s: verdict %d after %d attempts: %v", e.ID, o.effect, tries, o.err)
 						return
 					}
 				}

@@ -76,28 +76,28 @@ func TestVerdicts(t *testing.T) {
 		fields string
 		want   outcome
 	}{
-		{"200", respondStatus(200), "", outcome{verdict: delivered, status: 200}},
-		{"299", respondStatus(299), "", outcome{verdict: delivered, status: 299}},
-		{"504", respondStatus(504), "", outcome{verdict: inDoubt, status: 504}},
-		{"524", respondStatus(524), "", outcome{verdict: inDoubt, status: 524}},
-		{"502", respondStatus(502), "", outcome{verdict: refused, status: 502}},
-		{"502 in in_doubt_status", respondStatus(502), `, "in_doubt_status": ["502"]`, outcome{verdict: inDoubt, status: 502}},
-		{"504 not in in_doubt_status", respondStatus(504), `, "in_doubt_status": []`, outcome{verdict: refused, status: 504}},
-		{"304", respondStatus(304), "", outcome{verdict: refused, status: 304}},
-		{"404", respondStatus(404), "", outcome{verdict: refused, status: 404}},
-		{"410", respondStatus(410), "", outcome{verdict: refused, status: 410, directive: directiveDisable}},
-		{"410, which the spec does not take so", respondStatus(410), `, "disable": {"on_410": false}`, outcome{verdict: refused, status: 410}},
-		{"429 without a header", respondStatus(429), "", outcome{verdict: refused, status: 429}},
-		{"503 and an hour", respondRetryAfter(503, "3600"), "", outcome{verdict: refused, status: 503, retryAfter: time.Hour}},
-		{"503 and too long", respondRetryAfter(503, "9999999999"), "", outcome{verdict: refused, status: 503, retryAfter: 24 * time.Hour}},
-		{"503 and too long for the spec", respondRetryAfter(503, "9999999999"), `, "retry": {"retry_after_max": "1m"}`, outcome{verdict: refused, status: 503, retryAfter: time.Minute}},
-		{"200 and an hour", respondRetryAfter(200, "3600"), "", outcome{verdict: delivered, status: 200}},
-		{"the word disable", respondDirective(202, " Disable"), "", outcome{verdict: delivered, status: 202, directive: directiveDisable}},
-		{"the word abort-message", respondDirective(500, "abort-message"), "", outcome{verdict: refused, status: 500, directive: directiveAbort}},
-		{"another word", respondDirective(500, "hello"), "", outcome{verdict: refused, status: 500}},
+		{"200", respondStatus(200), "", outcome{effect: delivered, status: 200}},
+		{"299", respondStatus(299), "", outcome{effect: delivered, status: 299}},
+		{"504", respondStatus(504), "", outcome{effect: inDoubt, status: 504}},
+		{"524", respondStatus(524), "", outcome{effect: inDoubt, status: 524}},
+		{"502", respondStatus(502), "", outcome{effect: refused, status: 502}},
+		{"502 in in_doubt_status", respondStatus(502), `, "in_doubt_status": ["502"]`, outcome{effect: inDoubt, status: 502}},
+		{"504 not in in_doubt_status", respondStatus(504), `, "in_doubt_status": []`, outcome{effect: refused, status: 504}},
+		{"304", respondStatus(304), "", outcome{effect: refused, status: 304}},
+		{"404", respondStatus(404), "", outcome{effect: refused, status: 404}},
+		{"410", respondStatus(410), "", outcome{effect: refused, status: 410, directive: directiveDisable}},
+		{"410, which the spec does not take so", respondStatus(410), `, "disable": {"on_410": false}`, outcome{effect: refused, status: 410}},
+		{"429 without a header", respondStatus(429), "", outcome{effect: refused, status: 429}},
+		{"503 and an hour", respondRetryAfter(503, "3600"), "", outcome{effect: refused, status: 503, retryAfter: time.Hour}},
+		{"503 and too long", respondRetryAfter(503, "9999999999"), "", outcome{effect: refused, status: 503, retryAfter: 24 * time.Hour}},
+		{"503 and too long for the spec", respondRetryAfter(503, "9999999999"), `, "retry": {"retry_after_max": "1m"}`, outcome{effect: refused, status: 503, retryAfter: time.Minute}},
+		{"200 and an hour", respondRetryAfter(200, "3600"), "", outcome{effect: delivered, status: 200}},
+		{"the word disable", respondDirective(202, " Disable"), "", outcome{effect: delivered, status: 202, directive: directiveDisable}},
+		{"the word abort-message", respondDirective(500, "abort-message"), "", outcome{effect: refused, status: 500, directive: directiveAbort}},
+		{"another word", respondDirective(500, "hello"), "", outcome{effect: refused, status: 500}},
 	} {
 		o := senderTo(t, newReceiver(t, test.answer).URL, test.fields).try(t.Context())
-		if (o.err == nil) != (o.verdict == delivered) {
+		if (o.err == nil) != (o.effect == delivered) {
 			t.Errorf("%s: %v", test.name, o.err)
 		}
 		o.err, o.duration = nil, 0
@@ -311,8 +311,8 @@ func TestUnsendableEvent(t *testing.T) {
 		"an odd content type": {`, "payload": "raw"`, odd(func(e *events.Event) { e.ContentType = "text/plain\r\nX-Admin: yes" }), "is not a valid header value"},
 	} {
 		o := senderTo(t, rec.URL, test.fields).attempt(t.Context(), test.event, 1, 41, nil)
-		if o.verdict != unsendable || o.err == nil || !strings.Contains(o.err.Error(), test.wantText) {
-			t.Errorf("%s: %d, %v", name, o.verdict, o.err)
+		if o.effect != unsendable || o.err == nil || !strings.Contains(o.err.Error(), test.wantText) {
+			t.Errorf("%s: %d, %v", name, o.effect, o.err)
 		}
 	}
 	if len(rec.requests) > 0 {
@@ -349,7 +349,7 @@ func TestSpan(t *testing.T) {
 type fault struct {
 	serve   func(*rawServer, net.Conn)
 	data    string // of the event; a default if empty
-	want    verdict
+	want    effect
 	status  int
 	wantErr string // a substring of the error
 	posts   int64  // complete requests that arrive

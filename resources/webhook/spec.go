@@ -204,30 +204,30 @@ func (s *spec) check() error {
 		s.Source.check(),
 		s.checkNotices(),
 		s.checkInDoubtStatus(),
-		specs.WrongIf(len(s.Topics) > 0 && s.Source.jetstream != nil, "source", "is set together with topics; use only one of them"),
-		specs.WrongIf(len(s.Topics) == 0 && s.Source.jetstream == nil, "topics", `is missing; list the topics to deliver, such as ["orders", "billing.*"]`),
-		specs.WrongIf(s.Ordering == orderKey && s.OrderingKey.Empty(), "ordering_key",
+		specs.InvalidIf(len(s.Topics) > 0 && s.Source.jetstream != nil, "source", "is set together with topics; use only one of them"),
+		specs.InvalidIf(len(s.Topics) == 0 && s.Source.jetstream == nil, "topics", `is missing; list the topics to deliver, such as ["orders", "billing.*"]`),
+		specs.InvalidIf(s.Ordering == orderKey && s.OrderingKey.Empty(), "ordering_key",
 			`is missing; an ordering by "key" needs one, such as "data.customer"`),
-		specs.WrongIf(s.Ordering != orderKey && !s.OrderingKey.Empty(), "ordering_key", `is given, but ordering is not "key"`),
-		specs.WrongIf(s.Method == http.MethodGet && (s.Payload != payloadStandard || !s.Transform.Empty()), "method",
+		specs.InvalidIf(s.Ordering != orderKey && !s.OrderingKey.Empty(), "ordering_key", `is given, but ordering is not "key"`),
+		specs.InvalidIf(s.Method == http.MethodGet && (s.Payload != payloadStandard || !s.Transform.Empty()), "method",
 			"is GET, which sends no body; leave out payload and transform, and put ${…} into url or headers"),
-		specs.WrongIf(s.Validate != validateNone && s.urlVaries, "validate", "needs a url without ${…} from the event"),
-		specs.WrongIf(len(s.Retry.Schedule) > maxPauses, "retry.schedule",
+		specs.InvalidIf(s.Validate != validateNone && s.urlVaries, "validate", "needs a url without ${…} from the event"),
+		specs.InvalidIf(len(s.Retry.Schedule) > maxPauses, "retry.schedule",
 			fmt.Sprintf("has %d delays; the maximum is %d", len(s.Retry.Schedule), maxPauses)),
-		specs.WrongIf(s.Retry.Jitter < 0 || s.Retry.Jitter > 1, "retry.jitter", "is out of range; it must be from 0 to 1"),
+		specs.InvalidIf(s.Retry.Jitter < 0 || s.Retry.Jitter > 1, "retry.jitter", "is out of range; it must be from 0 to 1"),
 	}
 	for i, topic := range s.Topics {
 		field, none := fmt.Sprintf("topics[%d]", i), `is not the name of a topic, or a glob such as "billing.*"`
 		switch fixed := strings.ReplaceAll(topic, "*", ""); {
 		case topic == "" || strings.Contains(topic, "/"):
-			errs = append(errs, specs.Wrong(field, none))
+			errs = append(errs, specs.Invalid(field, none))
 		case fixed != "" && events.CheckTopic(fixed) != nil:
-			errs = append(errs, specs.Overlooked(field, none+": topic names may contain only letters, digits and . _ -"))
+			errs = append(errs, specs.Tolerated(field, none+": topic names may contain only letters, digits and . _ -"))
 		}
 	}
 	for i, pause := range s.Retry.Schedule {
 		if pause < 0 || time.Duration(pause) > maxPause {
-			errs = append(errs, specs.Wrong(fmt.Sprintf("retry.schedule[%d]", i), "is out of range; it must be from 0s to 720h"))
+			errs = append(errs, specs.Invalid(fmt.Sprintf("retry.schedule[%d]", i), "is out of range; it must be from 0s to 720h"))
 		}
 	}
 	return errors.Join(errs...)
@@ -238,12 +238,12 @@ func (s *spec) check() error {
 func (s *spec) checkInDoubtStatus() error {
 	for status := http.StatusOK; status < http.StatusMultipleChoices; status++ {
 		if specs.HasStatus(s.InDoubtStatus, status) {
-			return specs.Wrong("in_doubt_status", fmt.Sprintf("includes %d; use success to decide which 2xx responses count as delivered", status))
+			return specs.Invalid("in_doubt_status", fmt.Sprintf("includes %d; use success to decide which 2xx responses count as delivered", status))
 		}
 	}
 	for _, status := range []int{http.StatusUnauthorized, http.StatusForbidden, http.StatusGone, http.StatusTooManyRequests} {
 		if specs.HasStatus(s.InDoubtStatus, status) {
-			return specs.Wrong("in_doubt_status", fmt.Sprintf(
+			return specs.Invalid("in_doubt_status", fmt.Sprintf(
 				`includes %d, which always means that the event was refused; list a gateway's statuses, such as ["502", "504", "524"]`, status))
 		}
 	}
@@ -255,9 +255,9 @@ func (s *spec) checkProbe() error {
 	return s.probeURL.Compile("probe.url", s.Probe.URL, s.Secrets, s.Auth.NeedsToken(), func(field, plain string) error {
 		switch {
 		case s.InDoubt != doubtProbe:
-			return specs.WrongIf(plain != "", field, `is given, but in_doubt is not "probe"`)
+			return specs.InvalidIf(plain != "", field, `is given, but in_doubt is not "probe"`)
 		case !strings.Contains(s.probeURL.Outline, "{id}") && !s.probeURL.Template.Uses("id"):
-			return specs.Wrong(field, `has no {id}, which stands for the event's id; give it https://host/path/{id}`)
+			return specs.Invalid(field, `has no {id}, which stands for the event's id; give it https://host/path/{id}`)
 		}
 		return s.Network.CheckURL(field, strings.ReplaceAll(plain, "{id}", "id"))
 	})
@@ -363,7 +363,7 @@ func (s *spec) checkNotices() error {
 		own := matchAny(s.Topics, topic)
 		errs = append(errs,
 			notice.CheckTopic(field, topic),
-			specs.WrongIf(own, field, "is one of this webhook's own topics; use a different topic"))
+			specs.InvalidIf(own, field, "is one of this webhook's own topics; use a different topic"))
 	}
 	if s.DeadLetter.URL != "" {
 		errs = append(errs, s.checkCopyURL())

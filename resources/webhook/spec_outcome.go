@@ -7,15 +7,15 @@ import (
 	"github.com/drm-cluster/drm/metrics"
 )
 
-// verdict is what the sender knows about the effect of an attempt.
-type verdict int
+// effect is what an attempt has done at the receiver, as far as the sender knows.
+type effect int
 
 const (
-	notSent    verdict = iota // the receiver certainly has no complete request
-	delivered                 // the response accepted the event
-	refused                   // the response did not accept the event
-	inDoubt                   // the receiver may have received and processed the event
-	unsendable                // no request can be built for this event until the spec changes
+	notSent    effect = iota // the receiver certainly has no complete request
+	delivered                // the response accepted the event
+	refused                  // the response did not accept the event
+	inDoubt                  // the receiver may have received and processed the event
+	unsendable               // no request can be built for this event until the spec changes
 )
 
 // directive is an instruction from the receiver, in addition to accepting or refusing an event.
@@ -29,7 +29,7 @@ const (
 
 // outcome is the result of one attempt.
 type outcome struct {
-	verdict    verdict
+	effect     effect
 	status     int           // 0 if there was no response
 	retryAfter time.Duration // from Retry-After, or 0; at most retry.retry_after_max
 	directive  directive
@@ -42,7 +42,7 @@ type outcome struct {
 // metricLabel returns the result label of the attempt in metrics.
 func (o outcome) metricLabel() string {
 	switch {
-	case o.verdict == inDoubt:
+	case o.effect == inDoubt:
 		return metrics.AttemptInDoubt
 	case o.status == 0:
 		return metrics.AttemptNotSent
@@ -63,9 +63,9 @@ const (
 // classifyFailure returns the cause of a failed attempt.
 func (s *spec) classifyFailure(o outcome) failureCause {
 	switch {
-	case o.verdict == unsendable || o.directive == directiveAbort:
+	case o.effect == unsendable || o.directive == directiveAbort:
 		return causeEvent
-	case o.verdict != refused && o.status/100 != 2:
+	case o.effect != refused && o.status/100 != 2:
 		return causeEndpoint
 	}
 	return s.classifyStatus(o.status)

@@ -39,7 +39,7 @@ func (r *rig) expectReplay(c Choice, sent, withheld int) {
 	if err != nil || len(p.Events) != sent || p.Withheld != withheld {
 		r.t.Fatalf("want a plan that sends %d and withholds %d, got %+v, %v", sent, withheld, p, err)
 	}
-	if n, err := o.Carry(r.ctx, p); err != nil || n != sent || p.Withheld != withheld {
+	if n, err := o.Execute(r.ctx, p); err != nil || n != sent || p.Withheld != withheld {
 		r.t.Fatalf("want %d sent and %d withheld, got %d and %d, %v", sent, withheld, n, p.Withheld, err)
 	}
 }
@@ -180,7 +180,7 @@ func TestFilterWithTheClockDecidesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, e := specWith(t, `, "filter": "now() - time < duration('1m')"`), orderEvent()
 		s.Topics, e.Time = []string{e.Topic}, time.Now()
-		first, next := newLane(s, &pacer{}, 1, 1, func(string, *delivery) {}), newLane(s, &pacer{}, 2, 2, nil)
+		first, next := newLane(s, &throttle{}, 1, 1, func(string, *delivery) {}), newLane(s, &throttle{}, 2, 2, nil)
 		first.enqueue(e, "", time.Now())
 		first.withdraw(first.activateNext(time.Now()), time.Now())
 		found, _ := parseLedger([]state.Record{{Name: waitingDir + e.Ref(), Value: first.changes[e.Ref()][0].Value}})
@@ -214,8 +214,8 @@ func TestOlderEntriesKeepTheirClockFilter(t *testing.T) {
 		{waitingDir, "now() > time", 1, true},
 	} {
 		found, _ := parseLedger([]state.Record{{Name: test.dir + e.Ref(), Value: mustMarshal(entry{Attempt: test.attempt})}})
-		found.history = &history{Selections: []selection{{Topics: s.Topics, Filter: test.filter}}}
-		l := newLane(s, &pacer{}, 1, 1, nil)
+		found.history = &selectionHistory{Selections: []selection{{Topics: s.Topics, Filter: test.filter}}}
+		l := newLane(s, &throttle{}, 1, 1, nil)
 		l.restore(found, time.Now())
 		if _, err := s.readSelected(t.Context(), get, l.findCandidate(e.Ref())); errors.Is(err, errWithheld) != test.isWithheld {
 			t.Errorf("%+v: got %v", test, err)

@@ -53,7 +53,7 @@ func (s *spec) checkCopyURL() error {
 	}
 	return errors.Join(err,
 		placeholder.CheckToken(field, s.copies.URL.Template, s.copiesToReceiver() && s.Auth.NeedsToken()),
-		specs.WrongIf(usesEvent(s.copies.URL.Template), field, "has a ${…} from the event; this field has secret, token and request.time"))
+		specs.InvalidIf(usesEvent(s.copies.URL.Template), field, "has a ${…} from the event; this field has secret, token and request.time"))
 }
 
 // listEventlessHeaders returns the headers that don't depend on an event, for the requests that have none.

@@ -58,7 +58,7 @@ func TestSignedURLStaysOutOfTheOutcome(t *testing.T) {
 
 func TestOnlyItsOwnFaultMakesAnEventUnsendable(t *testing.T) {
 	rec := newReceiver(t, respondStatus(http.StatusOK))
-	for source, want := range map[string]verdict{
+	for source, want := range map[string]effect{
 		"${secret:unset}": notSent, "${sha256(secret.unset + id)}": notSent, "${fromJSON(secret.k).a}": notSent,
 		"${sha256(secret.k + data.missing)}": unsendable, "${data.missing}": unsendable,
 	} {

@@ -211,7 +211,7 @@ func TestTemplatesAreChecked(t *testing.T) {
 		`"url": "https://x.example/", "method": "GET", "payload": "raw"`: "sends no body",
 	} {
 		_, err := parseSpec([]byte(`{"topics": ["t"], ` + fields + `}`))
-		if err == nil || !strings.Contains(err.Error(), wantText) || cluster.IsOverlooked(err) != strings.Contains(fields, "TOKEN") {
+		if err == nil || !strings.Contains(err.Error(), wantText) || cluster.IsTolerated(err) != strings.Contains(fields, "TOKEN") {
 			t.Errorf("%s: %v; want %s", fields, err, wantText)
 		}
 	}

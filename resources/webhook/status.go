@@ -107,7 +107,7 @@ var errHostLimit = errors.New("deliver: waiting for host_limit, which the webhoo
 // that keeps the run from writing, validating or reading, if any. hostDelayed means that host_limit holds the run up.
 // outage comes from loop.describeStall.
 func (s *statusReporter) report(stalled error, hostDelayed bool, outage stall.Error) {
-	s.setGauges(gauges{s.lane.numInDoubt, s.lane.disabled != nil, s.lane.pacer.breakerState(time.Now())})
+	s.setGauges(gauges{s.lane.numInDoubt, s.lane.disabled != nil, s.lane.throttle.breakerState(time.Now())})
 	c := cluster.Condition{State: stateReady}
 	switch l := s.lane; {
 	case stalled != nil:
@@ -115,13 +115,13 @@ func (s *statusReporter) report(stalled error, hostDelayed bool, outage stall.Er
 	case l.disabled != nil:
 		c = cluster.Condition{State: stateDisabled, Err: fmt.Errorf("deliver: disabled since %s: %s; after fixing the cause, run: drm retry %s",
 			l.disabled.Since.UTC().Format(time.RFC3339), l.disabled.Reason, s.claim.Key)}
-	case l.pacer.blind != nil:
+	case l.throttle.blind != nil:
 		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: the breaker is open: %w; each try leaves an event in doubt, "+
 			"so they get rarer, down to one an hour; once the receiver works, run: drm retry %s", l.lastErr, s.claim.Key)}
-	case l.pacer.isOpen():
+	case l.throttle.isOpen():
 		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: the breaker is open: %w", l.lastErr)}
-	case l.pacer.failures > 0, !l.pacer.failingSince.IsZero() && l.lastErr != nil: // the latter under an earlier holder
-		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: no event was accepted since %s: %w", l.pacer.failingSince.UTC().Format(time.RFC3339), l.lastErr)}
+	case l.throttle.failures > 0, !l.throttle.failingSince.IsZero() && l.lastErr != nil: // the latter under an earlier holder
+		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: no event was accepted since %s: %w", l.throttle.failingSince.UTC().Format(time.RFC3339), l.lastErr)}
 	case hostDelayed:
 		c = cluster.Condition{State: stateReady, Err: errHostLimit}
 	case s.numEvicted > 0:
@@ -193,11 +193,11 @@ func (s *statusReporter) notifyTransition(wasFailing bool, since time.Time, o ou
 			s.runLogger().Error("the webhook is disabled", "err", s.lane.disabled.Reason)
 			s.notifyDisabled()
 		}
-	case s.lane.pacer.failures > 0:
+	case s.lane.throttle.failures > 0:
 		if !wasFailing {
 			s.runLogger().Warn("the webhook is failing", "err", o.err)
 		}
-	case o.verdict != delivered: // throttled, which is neither a failure nor a recovery
+	case o.effect != delivered: // throttled, which is neither a failure nor a recovery
 	// an earlier holder has published the failure
 	case s.notifiedFailing || !since.IsZero() && now.Sub(since) >= time.Duration(s.spec.Breaker.OpenFor):
 		s.notifiedFailing = false
@@ -229,21 +229,21 @@ func (s *statusReporter) notifyDisabled() {
 // notifyFailing queues a failure notice if the breaker is open or the webhook has been failing for breaker.open_for. It
 // returns when to call it again, or zero for never.
 func (s *statusReporter) notifyFailing(now time.Time) (at time.Time) {
-	p := s.lane.pacer
-	if p.failures == 0 || s.lane.disabled != nil {
+	th := s.lane.throttle
+	if th.failures == 0 || s.lane.disabled != nil {
 		return time.Time{}
 	}
-	if at = p.failingSince.Add(time.Duration(s.spec.Breaker.OpenFor)); !p.isOpen() && now.Before(at) {
+	if at = th.failingSince.Add(time.Duration(s.spec.Breaker.OpenFor)); !th.isOpen() && now.Before(at) {
 		return at
 	}
 	// The Outbox knows only the last notice, and would repeat this one after that of a loss.
-	isRepeat := (s.precedesLoss(at) || s.notifiedFailing && s.precedesLoss(p.failingSince)) && (s.notifiedAuth || !s.unauthorized)
+	isRepeat := (s.precedesLoss(at) || s.notifiedFailing && s.precedesLoss(th.failingSince)) && (s.notifiedAuth || !s.unauthorized)
 	s.notifiedFailing = true
 	if isRepeat {
 		return time.Time{}
 	}
 	s.notifiedAuth = s.unauthorized
-	d := notice.Data{State: stateFailing, Since: p.failingSince, Reason: s.lane.lastErr.Error()}
+	d := notice.Data{State: stateFailing, Since: th.failingSince, Reason: s.lane.lastErr.Error()}
 	s.notices.Add(notice.Failing, d)
 	if s.unauthorized {
 		s.notices.Add(notice.AuthFailed, d)

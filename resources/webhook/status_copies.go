@@ -35,7 +35,7 @@ type copier struct {
 	*scope
 	toTopic, toURL copyQueue
 	target         httpclient.Target
-	poster         *httpclient.Poster // nil without dead_letter.url
+	client         *httpclient.Client // nil without dead_letter.url
 }
 
 // deadCopy is the copy of a dead letter.
@@ -64,7 +64,7 @@ func newCopier(sc *scope) *copier {
 	c.toTopic.slots, c.toURL.slots = limit.NewSlots(maxPublishingCopies), limit.NewSlots(maxPostingCopies)
 	if sc.spec.DeadLetter.URL != "" {
 		c.target = sc.spec.copyTarget()
-		c.poster = sc.env.Clients.Open(&c.target, sc.spec.Network, time.Duration(sc.spec.ConnectTimeout), sc.tokens)
+		c.client = sc.env.HTTP.Open(&c.target, sc.spec.Network, time.Duration(sc.spec.ConnectTimeout), sc.tokens)
 	}
 	return c
 }
@@ -216,7 +216,7 @@ func (c *copier) postOnce(ctx context.Context, e events.Event) error {
 	fill := func(h http.Header, token string) (string, error) {
 		return c.spec.newFiller(exprEnv{}, token, c.tokens.Secrets).FillRequest(c.spec.copies, h, c.target.Method, e.Data)
 	}
-	response, err := c.poster.Post(ctx, httpclient.Message{ID: e.ID, Header: header, Body: e.Data, Fill: fill})
+	response, err := c.client.Post(ctx, httpclient.Message{ID: e.ID, Header: header, Body: e.Data, Fill: fill})
 	if err == nil && !response.Accepted {
 		err = fmt.Errorf("the receiver answered %d", response.Status)
 	}

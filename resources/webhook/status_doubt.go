@@ -121,7 +121,7 @@ func (s *statusReporter) notifyBlocked() {
 	d := s.lane.findBlocker()
 	if d == nil {
 		s.blocker = blocker{}
-		if last.delivery != nil && s.lane.pacer.failingSince.IsZero() && s.lane.disabled == nil {
+		if last.delivery != nil && s.lane.throttle.failingSince.IsZero() && s.lane.disabled == nil {
 			s.notifyRecovered(time.Time{}) // a failing webhook recovers with its next delivery instead
 		}
 		return

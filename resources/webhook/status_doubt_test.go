@@ -27,7 +27,7 @@ func TestDoubtNoticesAreBounded(t *testing.T) {
 		}, nil)}
 		s := &statusReporter{scope: &scope{Runner: runner, ctx: t.Context(), spec: b.lane.spec}, lane: b.lane, notices: &notice.Outbox{}}
 		addDoubt := func() {
-			b.lane.finishAttempt(b.lane.activateNext(time.Now()), outcome{verdict: inDoubt, err: errOrphaned}, time.Now())
+			b.lane.finishAttempt(b.lane.activateNext(time.Now()), outcome{effect: inDoubt, err: errOrphaned}, time.Now())
 		}
 		expect := func(when string, within time.Duration, want int) {
 			t.Helper()

@@ -36,7 +36,7 @@ func (s *statusReporter) notifyLosses(now time.Time) time.Time {
 		s.lossCheckAt = time.Time{}
 		s.checkLosses(now)
 	}
-	if s.lossWarning == "" || l.losses.own.DeliveredAt.IsZero() || !l.pacer.failingSince.IsZero() || l.disabled != nil {
+	if s.lossWarning == "" || l.losses.own.DeliveredAt.IsZero() || !l.throttle.failingSince.IsZero() || l.disabled != nil {
 		return time.Time{}
 	}
 	if end := l.losses.own.DeliveredAt.Add(missedPeriod); now.Before(end) {

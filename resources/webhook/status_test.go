@@ -135,8 +135,8 @@ func TestFailuresAndLossesAreReported(t *testing.T) {
 func TestAnotherNodeMayReachTheReceiver(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	r.runner.env.Clients = httpclient.NewClients(&egress.Guard{}, nil) // the strictest
-	t.Cleanup(r.runner.env.Clients.Close)
+	r.runner.env.HTTP = httpclient.NewPools(&egress.Guard{}, nil) // the strictest
+	t.Cleanup(r.runner.env.HTTP.Close)
 	rec := newReceiver(t, respondStatus(http.StatusOK))
 	r.publish(0, 1)
 	if err := r.hold("w", rec.URL, "").awaitState(stateFailing); !cluster.IsNotHere(err) || !strings.Contains(err.Error(), "--egress-allow-loopback") {

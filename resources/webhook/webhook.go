@@ -130,7 +130,7 @@ type Runner struct {
 func New(env *kindenv.Env) *Runner {
 	queueMemory, requestMemory := footprint.NewWebhookBudgets()
 	return &Runner{
-		env: env, intents: limit.NewSlots(maxUnwrittenIntents), notifier: notice.NewNotifier(env.Book, env.Publish, env.Log),
+		env: env, intents: limit.NewSlots(maxUnwrittenIntents), notifier: notice.NewNotifier(env.Batcher, env.Publish, env.Log),
 		memory: queueMemory, requestMemory: requestMemory,
 		lazy: newLazyCursors(func() eventlog.Slack { return env.Topics.Slack.Find() }),
 	}
@@ -150,20 +150,20 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 	}
 	var s *spec
 	limit.FindProcessor(ctx).Run(ctx, func() { s, err = parseSpec(c.Spec) })
-	if err != nil && !cluster.IsOverlooked(err) {
+	if err != nil && !cluster.IsTolerated(err) {
 		return cluster.Permanent(err)
 	}
 	s.parseShared = r.parsed.newParser(s.Filter.String())
-	runState := r.env.Book.Page(c)
+	runState := r.env.Batcher.Open(c)
 	defer runState.Close()
 	from := r.openSource(s, c)
 	defer from.Close()
-	cache := tokens.NewCache(ctx, r.env.Book, c)
+	cache := tokens.NewCache(ctx, r.env.Batcher, c)
 	defer cache.Close()
 	sc := &scope{Runner: r, ctx: ctx, claim: c, spec: s, source: from, runState: runState, sender: newSender(r.env, s, cache), tokens: cache}
-	r.env.Clients.ShareToken(cache, sc.sender.poster)
+	r.env.HTTP.ShareToken(cache, sc.sender.client)
 	sc.claim.Spec = nil
-	lp := newLoop(sc, sc.sender.poster.Places())
+	lp := newLoop(sc, sc.sender.client.NewReservedSlots())
 	lp.lane.account = control.HashAccount(c.Spec)
 	lp.admission.beginStartup(time.Now())
 	defer lp.admission.finishStartup()

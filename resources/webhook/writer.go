@@ -158,7 +158,7 @@ func (w *writer) flush(now time.Time) {
 		err := w.retryWhileRefused(func() error { return write(w.claim.Held, txn.changes...) })
 		for _, a := range answers {
 			if err == nil {
-				err = w.retryWhileRefused(func() error { return w.runState.Answer(w.claim.Held, a) })
+				err = w.retryWhileRefused(func() error { return w.runState.CompleteAsk(w.claim.Held, a) })
 			}
 		}
 		w.results <- err

@@ -55,7 +55,7 @@ func (g *intentGate) runAttempt(attempt func(beforeWrite writeHook) outcome) (ou
 	}()
 	o := attempt(g.holdConnection)
 	o.duration -= g.waited
-	if o.verdict != notSent || g.waited < staleAfter && (g.ctx.Err() == nil || g.endWrite != nil) {
+	if o.effect != notSent || g.waited < staleAfter && (g.ctx.Err() == nil || g.endWrite != nil) {
 		return o, nil
 	}
 	if cmp.Or(g.awaitIntent(g.ctx), g.ctx.Err()) != nil {

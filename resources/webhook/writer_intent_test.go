@@ -105,7 +105,7 @@ func TestSlowIntentGetsANewRequest(t *testing.T) {
 	for name, test := range map[string]struct {
 		write, idle time.Duration // how long etcd takes, and how long the server keeps an idle connection
 		requests    int
-		want        verdict
+		want        effect
 	}{
 		"prompt":             {time.Millisecond, time.Hour, 1, delivered},
 		"slow":               {3 * time.Second, time.Hour, 1, delivered},
@@ -121,13 +121,13 @@ func TestSlowIntentGetsANewRequest(t *testing.T) {
 				requests++
 				began := time.Now()
 				if _, err := beforeWrite(); err != nil || time.Since(began) > test.idle {
-					return outcome{verdict: notSent, err: errTest}
+					return outcome{effect: notSent, err: errTest}
 				}
-				return outcome{verdict: delivered}
+				return outcome{effect: delivered}
 			})
-			if err != nil || o.verdict != test.want || requests != test.requests || len(connected) != 1 || len(g.slots) != 0 {
+			if err != nil || o.effect != test.want || requests != test.requests || len(connected) != 1 || len(g.slots) != 0 {
 				t.Errorf("%s: verdict %d, %v after %d requests and %d intents, with %d slots kept; want %d after %d and 1, with none",
-					name, o.verdict, err, requests, len(connected), len(g.slots), test.want, test.requests)
+					name, o.effect, err, requests, len(connected), len(g.slots), test.want, test.requests)
 			}
 		})
 	}

@@ -24,7 +24,7 @@ func (s *spec) compileControl() error {
 		if all = append(all, relink.Rule(c)); c.Do == relink.Action {
 			s.relinks = append(s.relinks, relink.Rule(c))
 		} else if slices.ContainsFunc([]string{"status", "headers", "event", "close_code", "login"}, c.When.Uses) {
-			errs = append(errs, specs.Wrong(fmt.Sprintf("control[%d].when", i), "may use only data and resume, unless do is auth_failed"))
+			errs = append(errs, specs.Invalid(fmt.Sprintf("control[%d].when", i), "may use only data and resume, unless do is auth_failed"))
 		}
 	}
 	return errors.Join(append(errs, all.Check())...)
@@ -33,7 +33,7 @@ func (s *spec) compileControl() error {
 // applyControlRules performs the actions of the control rules that match m. An error ends the connection.
 func (s *session) applyControlRules(m received) error {
 	for i, c := range s.spec.Control {
-		matches, err := c.When.Eval(relink.Answer{Data: m.values.Data, Resume: m.values.Resume})
+		matches, err := c.When.Eval(relink.Env{Data: m.values.Data, Resume: m.values.Resume})
 		if err != nil && c.Do != relink.Action { // such a rule may be meant for responses
 			s.logExprError(fmt.Errorf("evaluate control[%d].when: %w", i, err))
 		}
@@ -93,7 +93,7 @@ func (s *session) reconnectToSubscribe(rule int, m received) error {
 // resubscribeState tracks subscriptions that a control rule resends. They use the same backoff as reconnects. Otherwise
 // a server that refuses a subscription would be flooded with retries, and might ban the client.
 type resubscribeState struct {
-	backoff    pacing.Pauses
+	backoff    pacing.ReconnectDelays
 	sentAt     time.Time // when the subscriptions were last sent
 	dueAt      time.Time // when to resend them; zero if not scheduled
 	acceptedAt time.Time // when they count as accepted unless the server objects; zero if they already do
@@ -118,7 +118,7 @@ func (s *session) scheduleResubscribe(field string, m received) {
 		return
 	}
 	if s.resub == nil {
-		s.resub = &resubscribeState{backoff: s.spec.Reconnect.Pauses(0), sentAt: s.openedAt}
+		s.resub = &resubscribeState{backoff: s.spec.Reconnect.Delays(0), sentAt: s.openedAt}
 	}
 	cause := fmt.Errorf("%s: the subscriptions will be sent again%s", field, quoteReason(m))
 	s.openSubscriptionGap(cause)

@@ -64,7 +64,7 @@ func TestResubscribeBeforeResume(t *testing.T) {
 		writeTexts(conn, `{"session": "s1"}`)
 	})
 	s := newMemoryState(t)
-	launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `,
+	launch(t, setup{url: url, batcher: s.batcher, claim: s.claim("n1", "", time.Time{}), fields: `,
 		"handshake": [{"expect": "data.hello == true"}], "subscribe": [{"op": "subscribe"}], "reconnect": {"initial": "100ms"},
 		"resume": {"capture": {"session": "data.session"}, "send": {"op": "resume"}}, "control": [{"when": "data.dropped == true", "do": "resubscribe"}]`})
 	for _, want := range []string{"subscribe", "resume", "subscribe"} {

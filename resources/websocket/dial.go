@@ -118,7 +118,7 @@ func (sock *socket) newDialer(subprotocols []string, opened **wireConn) *websock
 		if err != nil {
 			return nil, err
 		}
-		fenced := newFencedConn(sock.ctx, sock.held, sock.feed.Guard(), conn, sock.spec.CloseOnHandover, sock.acks != nil)
+		fenced := newFencedConn(sock.ctx, sock.held, sock.feed.Hooks(), conn, sock.spec.CloseOnHandover, sock.acks != nil)
 		*opened = newWireConn(ctx, fenced, limit.FindProcessor(sock.ctx))
 		return *opened, nil
 	}

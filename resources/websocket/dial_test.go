@@ -241,7 +241,7 @@ func TestResumeURL(t *testing.T) {
 				_ = readJSON(t, conn)
 			})
 			h := launch(t, setup{
-				url: url, book: s.book, claim: s.claim("n1", "", time.Time{}),
+				url: url, batcher: s.batcher, claim: s.claim("n1", "", time.Time{}),
 				fields: `, "reconnect": {"initial": "100ms"}, "subscribe": ["{}"], "resume": {"capture": {"url": "data.url"}, "url": "${resume.url}"}`,
 			})
 			receive(t, dials, "not connected")
@@ -279,7 +279,7 @@ func TestResumeURLGetsNoCredentials(t *testing.T) {
 			writeTexts(conn, fmt.Sprintf(`{"url":%q}`, to))
 		})
 		launch(t, setup{
-			url: url, book: s.book, claim: s.claim("n1", "", time.Time{}),
+			url: url, batcher: s.batcher, claim: s.claim("n1", "", time.Time{}),
 			fields: `, "auth": {"type": "bearer", "token": "hush"}, "headers": {"X-Key": "k"}, "reconnect": {"initial": "100ms"},
 				"resume": {"capture": {"url": "data.url"}, "url": "${resume.url}"}`,
 		})
@@ -325,7 +325,7 @@ func TestResumeAfterURLFrom(t *testing.T) {
 					t.Errorf("connected to %s, want %s", got, want)
 				}
 			}
-			first := launch(t, setup{fields: fields, book: s.book, claim: s.claim("n1", "", time.Time{})})
+			first := launch(t, setup{fields: fields, batcher: s.batcher, claim: s.claim("n1", "", time.Time{})})
 			expect("/feedk")
 			_ = first.nextEvent()
 			if hangUp <- struct{}{}; elsewhere {
@@ -336,7 +336,7 @@ func TestResumeAfterURLFrom(t *testing.T) {
 			first.stop(cluster.ErrMoving)
 			_ = first.awaitExit()
 			hangUp <- struct{}{}
-			launch(t, setup{fields: fields, book: s.book, claim: s.claim("n2", cluster.ChangeHandOff, time.Now())})
+			launch(t, setup{fields: fields, batcher: s.batcher, claim: s.claim("n2", cluster.ChangeHandOff, time.Now())})
 			expect("/resumek")
 		})
 	}

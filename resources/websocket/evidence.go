@@ -33,11 +33,11 @@ type trait struct {
 // isSessionID reports whether the value names a session, and is not a position in it.
 func (t trait) isSessionID() bool { return t.Steady && !t.Moves }
 
-// verdict is what a captured value says about a resume. The highest verdict of a message counts.
-type verdict int
+// resumeVerdict is what a captured value says about a resume. The highest verdict of a message counts.
+type resumeVerdict int
 
 const (
-	noVerdict verdict = iota
+	noVerdict resumeVerdict = iota
 	outdated
 	unordered
 	resumed
@@ -58,7 +58,7 @@ type evidence struct {
 }
 
 // verdictReasons explains the verdicts that cause a gap.
-var verdictReasons = map[verdict]string{
+var verdictReasons = map[resumeVerdict]string{
 	noVerdict: "the first message has no value for resume.capture; if it is no data, exclude it with filter",
 	outdated:  "resume.%s may be older than resume.max_age", unordered: "the values of resume.%s have no order",
 	discontinued: "resume.%s does not continue", newSession: "resume.%s has changed",
@@ -104,7 +104,7 @@ func (s *session) judgeResume(captured map[string]any, isData bool) {
 // observe updates the traits with the values that a message has captured. e lists the names that the connection has
 // captured before, and is extended. The others are compared with the values from the last connection, and observe
 // returns their verdict and the name that gives it.
-func (rs *resumeState) observe(captured map[string]any, isData bool, e *evidence) (highest verdict, by string) {
+func (rs *resumeState) observe(captured map[string]any, isData bool, e *evidence) (highest resumeVerdict, by string) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	for name := range rs.spec.Capture {
@@ -130,7 +130,7 @@ func (rs *resumeState) observe(captured map[string]any, isData bool, e *evidence
 }
 
 // judgeFirst returns the verdict of the first value of a connection. previous is empty if there was none before.
-func (t *trait) judgeFirst(previous, next string, isOutdated bool) verdict {
+func (t *trait) judgeFirst(previous, next string, isOutdated bool) resumeVerdict {
 	switch {
 	case next == previous && previous != "":
 		return resumed

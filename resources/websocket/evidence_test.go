@@ -55,13 +55,13 @@ func TestResumeNeedsEvidence(t *testing.T) {
 			fields := `, "resume": {"capture": {"session": "data.session", "at": "data.at"}}, "filter": "data.at != nil", "transform": "data.at",
 				"reconnect": {"initial": "100ms"}` + test.fields
 			s := newStateFixture(t)
-			h := launch(t, setup{url: url, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
+			h := launch(t, setup{url: url, fields: fields, batcher: s.batcher, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
 			var got []string
 			for range strings.FieldsSeq(test.want) {
 				if moves && len(got) == len(strings.Fields(first))-strings.Count(first, "x=") {
 					h.stop(cluster.ErrMoving)
 					_ = h.awaitExit()
-					h = launch(t, setup{url: url, fields: fields, book: s.book, claim: s.claim("n2", cluster.ChangeHandOff, time.Now())})
+					h = launch(t, setup{url: url, fields: fields, batcher: s.batcher, claim: s.claim("n2", cluster.ChangeHandOff, time.Now())})
 				}
 				data, isData := h.nextEvent()["data"].(string)
 				got = append(got, map[bool]string{true: data, false: "gap"}[isData])
@@ -89,7 +89,7 @@ func TestOverlappingConnectionWithANewSession(t *testing.T) {
 		_ = readUntilClosed(conn)
 	})
 	s := newStateFixture(t)
-	h := launch(t, setup{url: url, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}), fields: `,
+	h := launch(t, setup{url: url, batcher: s.batcher, claim: s.claim("n1", cluster.ChangeNew, time.Time{}), fields: `,
 		"resume": {"capture": {"session": "data.session", "url": "data.next"}, "url": "${resume.url}"},
 		"control": [{"when": "data.next != nil", "do": "reconnect"}], "filter": "data.at != nil", "id": "data.at"`})
 	for _, want := range []string{"10", "20", "gap-", "30"} {

@@ -28,7 +28,7 @@ func TestResumeStaysBeforeFailedMessages(t *testing.T) {
 	s := newStateFixture(t)
 	run := func(change, transform string) *testRun {
 		return launch(t, setup{
-			url: url + "&after=${resume.seq ?? 0}", book: s.book, claim: s.claim("n1", change, time.Now()),
+			url: url + "&after=${resume.seq ?? 0}", batcher: s.batcher, claim: s.claim("n1", change, time.Now()),
 			fields: `, "resume": {"capture": {"seq": "data.seq"}}, "filter": "data.ping == nil", "transform": "` + transform + `"`,
 		})
 	}

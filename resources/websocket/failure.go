@@ -49,8 +49,8 @@ func declaredFailure(what string) *failure {
 
 // statusFailure returns the failure for an unexpected HTTP response. action describes the request in the error message.
 func statusFailure(action string, r pipeline.Response) *failure {
-	if httpx.TooMany(r.Status) || r.Status == http.StatusServiceUnavailable || r.Status == http.StatusForbidden {
-		r.Asked = httpx.RetryAfter(r.Header, time.Now(), time.Hour)
+	if httpx.IsRateLimit(r.Status) || r.Status == http.StatusServiceUnavailable || r.Status == http.StatusForbidden {
+		r.RetryAfter = httpx.RetryAfter(r.Header, time.Now(), time.Hour)
 	}
 	cause := &failure{Failure: *pipeline.ClassifyResponse(action, r)}
 	switch r.Status {
@@ -119,7 +119,7 @@ func (s *session) closeFailure(closed *websocket.CloseError) *failure {
 	if closed.Code == websocket.CloseNoStatusReceived {
 		what = "closed by the server without a code"
 	}
-	if s.spec.relinks.MatchBody(relink.Answer{CloseCode: closed.Code, Resume: s.resume.values()}, []byte(closed.Text)) {
+	if s.spec.relinks.MatchBody(relink.Env{CloseCode: closed.Code, Resume: s.resume.values()}, []byte(closed.Text)) {
 		return declaredFailure(what)
 	}
 	cause := newFailure(s.spec.closePolicy(closed.Code), "%s", what).withVerdict(s.classifyClose(closed))

@@ -34,7 +34,7 @@ var errFenced = errors.New("this node no longer holds the resource")
 type fencedConn struct {
 	net.Conn
 	ctx, held    context.Context // the run's context, and Claim.Held
-	guard        *stall.Guard    // has the time for the flush
+	hooks        *stall.Hooks    // has the time for the flush
 	handoverCode int             // close code for a move or a spec change
 
 	// released is nil if the spec has no acknowledgements. Otherwise the connection stays open for a grace period after
@@ -53,8 +53,8 @@ type fencedConn struct {
 
 // newFencedConn returns a connection that is closed when ctx ends, and that accepts writes only while held lasts. If
 // hasAcks is true, the connection gets a grace period for acknowledgements. The caller must call release.
-func newFencedConn(ctx, held context.Context, guard *stall.Guard, conn net.Conn, handoverCode int, hasAcks bool) *fencedConn {
-	c := &fencedConn{Conn: conn, ctx: ctx, held: held, guard: guard, handoverCode: handoverCode}
+func newFencedConn(ctx, held context.Context, hooks *stall.Hooks, conn net.Conn, handoverCode int, hasAcks bool) *fencedConn {
+	c := &fencedConn{Conn: conn, ctx: ctx, held: held, hooks: hooks, handoverCode: handoverCode}
 	if hasAcks {
 		c.released = make(chan struct{}, 1)
 	}
@@ -138,7 +138,7 @@ func (c *fencedConn) inGrace() bool { return c.released != nil && c.isStopping()
 // awaitRelease interrupts the reader and waits for the end of the grace period. It reports whether release was called.
 func (c *fencedConn) awaitRelease() bool {
 	_ = c.SetReadDeadline(time.Now()) // fails only if the connection is closed
-	flush := max(time.Until(c.guard.FindStop().FlushUntil), 0)
+	flush := max(time.Until(c.hooks.FindStop().FlushUntil), 0)
 	select {
 	case <-c.released:
 		return true

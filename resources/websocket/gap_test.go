@@ -133,7 +133,7 @@ func TestPlaceAndTimesOfGaps(t *testing.T) {
 					fields = `, "filter": "data.n != nil"` + c.fields
 				}
 				dial, _ := serveScripts(t, c.scripts...)
-				h := launch(t, setup{url: url, dial: dial, fields: fields, book: s.book, claim: s.claim("n1", "", time.Time{})})
+				h := launch(t, setup{url: url, dial: dial, fields: fields, batcher: s.batcher, claim: s.claim("n1", "", time.Time{})})
 				time.Sleep(25 * time.Second)
 				if got := h.describeOutput(began); got != c.want {
 					t.Errorf("the sink got %s, want %s", got, c.want)
@@ -186,14 +186,14 @@ func TestStopHidesNoGapFromTheNextRun(t *testing.T) {
 						time.Sleep(time.Until(began.Add(19 * time.Second)))
 					}
 				}
-				first := launch(t, setup{url: cursorURL, dial: dial, fields: fields, stdout: stdout, book: s.book, claim: s.claim("n1", "", time.Time{})})
+				first := launch(t, setup{url: cursorURL, dial: dial, fields: fields, stdout: stdout, batcher: s.batcher, claim: s.claim("n1", "", time.Time{})})
 				time.Sleep(c.stopAt)
 				first.stop(cluster.ErrChanged)
 				time.Sleep(time.Until(began.Add(20 * time.Second)))
 				for len(queries) > 0 {
 					<-queries
 				}
-				next := launch(t, setup{url: cursorURL, dial: dial, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeRenewed, first.completeUntil())})
+				next := launch(t, setup{url: cursorURL, dial: dial, fields: fields, batcher: s.batcher, claim: s.claim("n1", cluster.ChangeRenewed, first.completeUntil())})
 				time.Sleep(time.Second)
 				if query, got := <-queries, next.describeOutput(began); !strings.HasSuffix(query, c.wantQuery) || got != c.output {
 					t.Errorf("the next run asked for %s and delivered %s; want %s and %s", query, got, c.wantQuery, c.output)
@@ -228,11 +228,11 @@ func TestStopReportsWhatNoResumeBringsBack(t *testing.T) {
 						time.Sleep(time.Until(began.Add(c.stopAt + time.Second)))
 					}
 				}
-				first := launch(t, setup{url: cursorURL, dial: dial, fields: fields, stdout: stdout, book: s.book, claim: s.claim("n1", "", time.Time{})})
+				first := launch(t, setup{url: cursorURL, dial: dial, fields: fields, stdout: stdout, batcher: s.batcher, claim: s.claim("n1", "", time.Time{})})
 				time.Sleep(c.stopAt)
 				first.stop(cluster.ErrChanged)
 				time.Sleep(2 * time.Second)
-				next := launch(t, setup{url: cursorURL, dial: dial, fields: fields + c.edit, book: s.book, claim: s.claim("n1", cluster.ChangeRenewed, time.Time{})})
+				next := launch(t, setup{url: cursorURL, dial: dial, fields: fields + c.edit, batcher: s.batcher, claim: s.claim("n1", cluster.ChangeRenewed, time.Time{})})
 				time.Sleep(5 * time.Second)
 				if got := fmt.Sprint(first.readShownLoss(), next.readShownLoss()); got != c.want {
 					t.Errorf("the runs show %s messages as lost, want %s", got, c.want)

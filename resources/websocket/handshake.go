@@ -170,7 +170,7 @@ func (u *unexpectedMessages) explainFailure(step int, cause *failure) *failure {
 
 // quoteReason returns ": " and the server's reason in m: the usual members of an error, or else the start of m.
 func quoteReason(m received) string {
-	if said := httpx.Said(m.data); said != "" {
+	if said := httpx.FormatServerMessage(m.data); said != "" {
 		return said
 	}
 	return quoteMessage(m)
@@ -183,7 +183,7 @@ func quoteMessage(m received) string {
 		return fmt.Sprintf(": %d bytes of binary data", len(m.data))
 	}
 	issued, _ := mask.ListSecrets(string(m.data))
-	return httpx.Words([]byte(": " + mask.Values(string(m.data), issued))) // with the colon, JSON and XML count as text
+	return httpx.ExtractServerMessage([]byte(": " + mask.Values(string(m.data), issued))) // with the colon, JSON and XML count as text
 }
 
 // removeGreeting returns the items of an expected message without the greeting. The greeting is the message itself or,

@@ -58,12 +58,12 @@ func TestHandshakeAnswers(t *testing.T) {
 				t.Errorf("counted as %v, want %s", h.count.Connects(), test.result)
 			}
 			s := defaults()
-			pauses := s.Reconnect.Pauses(0)
+			delays := s.Reconnect.Delays(0)
 			var cause *pipeline.Failure
 			if !errors.As(c.Err, &cause) {
 				t.Fatalf("error is %T", c.Err)
 			}
-			if d := cause.NextDelay(&pauses); d < test.low || d > test.high {
+			if d := cause.NextDelay(&delays); d < test.low || d > test.high {
 				t.Errorf("waits %s, want %s to %s", d, test.low, test.high)
 			}
 		})
@@ -203,7 +203,7 @@ func TestChallenge(t *testing.T) {
 		writeTexts(conn, fmt.Sprintf(`{"type":"challenge","nonce":"n%d"}`, dials.Add(1)))
 		answers <- readJSON(t, conn)["answer"]
 	})
-	launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "reconnect": {"initial": "100ms"},
+	launch(t, setup{url: url, batcher: s.batcher, claim: s.claim("n1", "", time.Time{}), fields: `, "reconnect": {"initial": "100ms"},
 		"handshake": [{"expect": "data.type == 'challenge'"}, {"send": {"answer": "${resume.nonce}"}}], "resume": {"capture": {"nonce": "data.nonce"}}`})
 	for _, want := range []string{"n1", "n2"} {
 		if got := receive(t, answers, "no answer"); got != want {

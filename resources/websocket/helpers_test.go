@@ -148,7 +148,7 @@ type setup struct {
 	url, fields string // if url is empty, fields is the whole spec
 	stdout      writerFunc
 	wrap        func(context.Context) context.Context
-	book        *state.Book
+	batcher     *state.Batcher
 	claim       cluster.Claim // overrides for the default claim
 	log         *slog.Logger
 	dial        dialFunc // if not nil, replaces the network
@@ -169,8 +169,8 @@ func launch(t *testing.T, s setup) *testRun {
 	}
 	c := newConfig()
 	c.Stdout, c.Meter, c.Log = s.stdout, h.count.Meter, cmp.Or(s.log, c.Log)
-	if c.Book = s.book; c.Book == nil {
-		c.Book = statetest.Run(t, state.EmptyStore{})
+	if c.Batcher = s.batcher; c.Batcher == nil {
+		c.Batcher = statetest.Run(t, state.EmptyStore{})
 	}
 	h.runner = New(kindenv.New(c))
 	if s.dial != nil {

@@ -112,7 +112,7 @@ type keepalive struct {
 	urlResponse  any // from url_from, for this connection
 	alarm        *alarm
 	cancel       context.CancelFunc
-	retries      pacing.Pauses
+	retries      pacing.ReconnectDelays
 	failingSince time.Time // when the current series of failures began; zero after a success
 }
 
@@ -156,7 +156,7 @@ func (k *keepalive) sendRequest(ctx context.Context) time.Duration {
 		}
 		return k.nextInterval()
 	case k.failingSince.IsZero():
-		k.failingSince, k.retries = time.Now(), s.spec.Reconnect.Pauses(0)
+		k.failingSince, k.retries = time.Now(), s.spec.Reconnect.Delays(0)
 	}
 	interval := time.Duration(s.spec.Keepalive.Interval)
 	delay := max(min(k.retries.Next(0), interval), cause.MinDelay, time.Millisecond)

@@ -143,7 +143,7 @@ func TestTooBigToResume(t *testing.T) {
 	s := newStateFixture(t)
 	h := launch(t, setup{
 		url: url, fields: `, "max_message_size": "1KiB", "resume": {"capture": {"seq": "data.seq"}, "send": "${resume.seq}"}`,
-		book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}),
+		batcher: s.batcher, claim: s.claim("n1", cluster.ChangeNew, time.Time{}),
 	})
 	for _, want := range []string{"map[seq:1]", "more than 1024 bytes was skipped", "map[seq:3]"} {
 		if e := h.nextEvent(); !strings.Contains(fmt.Sprint(e["data"]), want) {
@@ -166,7 +166,7 @@ func TestSkippedMessagesLeaveNothingBehind(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	h := launch(t, setup{
 		url: url, fields: `, "max_message_size": "1B", "emit_gaps": false, "resume": {"capture": {"seq": "data.seq"}, "send": "${resume.seq}"}`,
-		book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}),
+		batcher: s.batcher, claim: s.claim("n1", cluster.ChangeNew, time.Time{}),
 	})
 	wait.Until(t, "all messages are read", func() bool {
 		for len(h.conditions) > 0 {

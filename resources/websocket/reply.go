@@ -54,7 +54,7 @@ func (s *spec) compileReplies() error {
 		if len(s.Reply) > 1 {
 			field = fmt.Sprintf("reply[%d]", i)
 		}
-		errs = append(errs, specs.WrongIf(r.When.Empty() || len(r.Send) == 0, field, "needs both when and send"),
+		errs = append(errs, specs.InvalidIf(r.When.Empty() || len(r.Send) == 0, field, "needs both when and send"),
 			s.checkTemplate(field+".send", r.Send))
 		if r.After == afterAuto && s.isHeartbeat(r.Send) {
 			r.After = afterRead

@@ -23,14 +23,14 @@ const maxResponseSize = 64 << 10
 
 // httpClients holds the clients for the HTTP requests that a spec makes around each connection.
 type httpClients struct {
-	auth      *httpclient.Poster   // provides the handshake's credentials; nil without auth
-	url       *httpclient.Poster   // nil without url_from
-	subscribe []*httpclient.Poster // one for each entry of subscribe_http
+	auth      *httpclient.Client   // provides the handshake's credentials; nil without auth
+	url       *httpclient.Client   // nil without url_from
+	subscribe []*httpclient.Client // one for each entry of subscribe_http
 
-	keepalive *httpclient.Poster // nil if keepalive_http is absent or shares the poster of url_from
+	keepalive *httpclient.Client // nil if keepalive_http is absent or shares the client of url_from
 
 	mu        sync.Mutex                           // guards used and tokensEnd, which pings write too
-	used      map[*httpclient.Poster]tokens.Access // the token of each poster that a connection has last relied on
+	used      map[*httpclient.Client]tokens.Access // the token of each client that a connection has last relied on
 	tokensEnd time.Time                            // see takeTokensEnd
 
 	urlResponse any    // the last response to url_from, for templates
@@ -48,12 +48,12 @@ func (c *httpClients) lastURLResponse() any {
 // newHTTPClients returns the clients that s needs, or nil if it needs none.
 func (r *Runner) newHTTPClients(s *spec, url placeholder.URL[sendEnv], cache *tokens.Cache) *httpClients {
 	if s.URLFrom == nil && !hasAuth(&s.Auth) && len(s.Requests) == 0 && s.Keepalive == nil {
-		r.env.Clients.ShareToken(cache)
+		r.env.HTTP.ShareToken(cache)
 		return nil
 	}
-	c := &httpClients{used: map[*httpclient.Poster]tokens.Access{}}
-	open := func(e httpclient.Endpoint) *httpclient.Poster {
-		return r.env.Clients.Open(&httpclient.Target{Endpoint: e}, s.Network, 0, cache)
+	c := &httpClients{used: map[*httpclient.Client]tokens.Access{}}
+	open := func(e httpclient.Endpoint) *httpclient.Client {
+		return r.env.HTTP.Open(&httpclient.Target{Endpoint: e}, s.Network, 0, cache)
 	}
 	if hasAuth(&s.Auth) {
 		self := httpclient.Endpoint{Description: &placeholder.Request[sendEnv]{URL: url, Headers: s.Headers}, Auth: s.Auth, TLS: s.TLS}
@@ -68,7 +68,7 @@ func (r *Runner) newHTTPClients(s *spec, url placeholder.URL[sendEnv], cache *to
 	if k := s.Keepalive; k != nil && s.findCredentials(&k.httpCall) == &k.httpCall {
 		c.keepalive = open(k.Endpoint)
 	}
-	r.env.Clients.ShareToken(cache, c.auth, c.url)
+	r.env.HTTP.ShareToken(cache, c.auth, c.url)
 	return c
 }
 
@@ -82,21 +82,21 @@ type httpResult struct {
 
 // callWhileConnecting is callHTTP for a request that is part of connecting. It records the request's token for
 // discardTokens.
-func (sock *socket) callWhileConnecting(field string, c *httpCall, poster *httpclient.Poster, values exprEnv) (httpResult, *failure) {
-	result, cause := sock.callHTTP(sock.connector.Bind(sock.ctx), field, c, poster, sock.newFiller(values, sock.httpClients.urlResponse))
+func (sock *socket) callWhileConnecting(field string, c *httpCall, client *httpclient.Client, values exprEnv) (httpResult, *failure) {
+	result, cause := sock.callHTTP(sock.connector.Bind(sock.ctx), field, c, client, sock.newFiller(values, sock.httpClients.urlResponse))
 	if cause == nil {
-		sock.httpClients.recordToken(poster, result.token)
+		sock.httpClients.recordToken(client, result.token)
 	}
 	return result, cause
 }
 
 // callHTTP makes the request that the given spec field describes, and returns its response. A status outside 2xx is a
 // failure.
-func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster *httpclient.Poster, f filler) (httpResult, *failure) {
+func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, client *httpclient.Client, f filler) (httpResult, *failure) {
 	action, timeout := "request "+field, limit.WithTimeout(ctx, time.Duration(c.Timeout), c.timeoutError(field))
 	defer timeout.Cancel()
 	var used tokens.Access
-	resp, err := poster.Fetch(timeout, httpclient.Request{Method: c.Method, URL: c.URL.Outline, Fill: func(r *httpclient.Request, token tokens.Access) error {
+	resp, err := client.Fetch(timeout, httpclient.Request{Method: c.Method, URL: c.URL.Outline, Fill: func(r *httpclient.Request, token tokens.Access) error {
 		used, f.Values.Token, f.Values.Time = token, token.Value, time.Now()
 		return sock.fillRequest(r, c, f)
 	}})

@@ -33,7 +33,7 @@ type resumeState struct {
 	request       string // see resumeSpec.hashRequest
 	account       control.Stamp
 	inHandshake   bool // url, headers or subprotocols use captured values
-	runState      *state.Page
+	runState      *state.RunState
 	ctx           context.Context // for writes to the store
 	cancel        context.CancelFunc
 	log           func(string, error)
@@ -72,12 +72,12 @@ type checkpoint struct {
 	discarded     int       // the later messages that a stop has discarded
 }
 
-func newResumeState(s *resumeSpec, book *state.Book, c cluster.Claim, log func(string, error)) *resumeState {
+func newResumeState(s *resumeSpec, batcher *state.Batcher, c cluster.Claim, log func(string, error)) *resumeState {
 	if s == nil {
 		return nil
 	}
 	m := &resumeState{
-		spec: s, origin: s.hashOrigin(c.Spec), request: s.hashRequest(c.Spec), account: control.NewStamp(c), runState: book.Page(c), log: log,
+		spec: s, origin: s.hashOrigin(c.Spec), request: s.hashRequest(c.Spec), account: control.NewStamp(c), runState: batcher.Open(c), log: log,
 		traits: map[string]trait{},
 	}
 	m.ctx, m.cancel = context.WithCancel(c.Held)
@@ -145,9 +145,9 @@ func (rs *resumeState) inherit(c checkpoint, position uint64) {
 func (sock *socket) isOtherAccount(found resumeRecord) (bool, error) {
 	rs := sock.resume
 	if found.Origin == rs.origin || found.Request != rs.request {
-		return rs.account.Disowns(sock.ctx, sock.env.Book, sock.key, found.Account)
+		return rs.account.Disowns(sock.ctx, sock.env.Batcher, sock.key, found.Account)
 	}
-	origin, err := control.ReadOrigin(sock.ctx, sock.env.Book.Store(), sock.key)
+	origin, err := control.ReadOrigin(sock.ctx, sock.env.Batcher.Store(), sock.key)
 	return origin.IsRecreated(found.Account, rs.account), err
 }
 

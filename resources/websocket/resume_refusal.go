@@ -132,7 +132,7 @@ func (sock *socket) applyInvalidWhen(cause *failure, header http.Header, body []
 	}
 	rs.reset()
 	cause.State, cause.Retry = control.StateBackingOff, pipeline.RetryBackoff
-	cause.Err = fmt.Errorf("the session can't be resumed (resume.invalid_when): the server responded %d%s", cause.Status, httpx.Said(body))
+	cause.Err = fmt.Errorf("the session can't be resumed (resume.invalid_when): the server responded %d%s", cause.Status, httpx.FormatServerMessage(body))
 	sock.gap = cmp.Or(sock.gap, &sink.Gap{})
 	sock.gap.Reason = cause.Error()
 }

@@ -54,7 +54,7 @@ func runCounter(t *testing.T, url, resume string, how int, fails func(since time
 			_ = readUntilClosed(conn)
 		})(w, r)
 	})
-	h := launch(t, setup{url: url, dial: dial, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `,
+	h := launch(t, setup{url: url, dial: dial, batcher: s.batcher, claim: s.claim("n1", "", time.Time{}), fields: `,
 		"reconnect": {"max": "10s", "on_auth_failure": "20s"}, "resume": {"capture": {"at": "data.n"}` + resume + `}`})
 	time.Sleep(20 * time.Minute)
 	events := strings.Fields(h.describeOutput(began))
@@ -124,7 +124,7 @@ func TestOldSparseCursorIsOfferedWithAGap(t *testing.T) {
 		const hangUp = " 100ms CLOSE"
 		dial, queries := serveScripts(t, `{"n":1,"at":10} {"n":2,"at":20}`+hangUp, hangUp, hangUp, hangUp, hangUp, `{"n":3,"at":90}`)
 		h := launch(t, setup{
-			url: cursorURL, dial: dial, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}),
+			url: cursorURL, dial: dial, batcher: s.batcher, claim: s.claim("n1", cluster.ChangeNew, time.Time{}),
 			fields: gapFields + `, "resume": {"capture": {"at": "data.at"}, "max_age": "2s"}`,
 		})
 		time.Sleep(time.Minute)

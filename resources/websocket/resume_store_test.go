@@ -33,7 +33,7 @@ func (s *memoryState) offerCursor(t *testing.T, spec string, rev int64, texts ..
 	})
 	claim := s.claim("n1", cluster.ChangeRenewed, time.Time{})
 	claim.SpecRev = rev
-	h := launch(t, setup{dial: dial, fields: spec, book: s.book, claim: claim})
+	h := launch(t, setup{dial: dial, fields: spec, batcher: s.batcher, claim: claim})
 	time.Sleep(5 * time.Second)
 	h.stop(cluster.ErrChanged)
 	_ = h.awaitExit()

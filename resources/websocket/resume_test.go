@@ -26,17 +26,17 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 )
 
-// stateFixture is an etcd with a state book and the claim of one resource.
+// stateFixture is an etcd with a state.Batcher and the claim of one resource.
 type stateFixture struct {
-	t     *testing.T
-	store *lease.Store
-	book  *state.Book
+	t       *testing.T
+	store   *lease.Store
+	batcher *state.Batcher
 }
 
 func newStateFixture(t *testing.T) *stateFixture {
 	t.Helper()
-	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints()})
-	return &stateFixture{t: t, store: store, book: book}
+	store, batcher := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints()})
+	return &stateFixture{t: t, store: store, batcher: batcher}
 }
 
 // claim assigns the resource to a node.
@@ -59,20 +59,20 @@ func (s *stateFixture) storedRecord() string {
 	return string(records[0].Value)
 }
 
-// memoryState is a stateFixture for a synctest bubble. It adapts the in-memory store to a state book that gets no
+// memoryState is a stateFixture for a synctest bubble. It adapts the in-memory store to a state.Batcher that gets no
 // operator requests.
 type memoryState struct {
 	*clustertest.Client
-	memory *clustertest.Memory
-	book   *state.Book
+	memory  *clustertest.Memory
+	batcher *state.Batcher
 }
 
 func newMemoryState(t *testing.T) *memoryState {
 	memory := clustertest.NewMemory(1)
 	s := &memoryState{Client: memory.Client("book"), memory: memory}
-	s.book = state.New(s, state.Options{})
+	s.batcher = state.New(s, state.Options{})
 	var running sync.WaitGroup
-	running.Go(func() { _ = s.book.Run(t.Context()) }) // always returns nil
+	running.Go(func() { _ = s.batcher.Run(t.Context()) }) // always returns nil
 	t.Cleanup(running.Wait)
 	return s
 }
@@ -161,7 +161,7 @@ func TestAnotherNodeResumes(t *testing.T) {
 	lines := make(chan []byte, 100)
 	stuck := make(chan struct{})
 	n := 0
-	first := launch(t, setup{url: url, fields: resumeFields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}), stdout: func(b []byte) {
+	first := launch(t, setup{url: url, fields: resumeFields, batcher: s.batcher, claim: s.claim("n1", cluster.ChangeNew, time.Time{}), stdout: func(b []byte) {
 		if n++; n > 4 { // the sink accepts ready and three events
 			<-stuck
 			return
@@ -182,7 +182,7 @@ func TestAnotherNodeResumes(t *testing.T) {
 	_ = first.awaitExit()
 	close(stuck)
 
-	second := launch(t, setup{url: url, fields: resumeFields, book: s.book, claim: s.claim("n2", cluster.ChangeHandOff, time.Now())})
+	second := launch(t, setup{url: url, fields: resumeFields, batcher: s.batcher, claim: s.claim("n2", cluster.ChangeHandOff, time.Now())})
 	if ask := receive(t, g.asked, "nothing asked"); fmt.Sprint(ask) != "map[op:resume seq:3 session:s1]" {
 		t.Errorf("asked for %v, kept was %s", ask, s.storedRecord())
 	}
@@ -212,7 +212,7 @@ func TestSessionsThatEnd(t *testing.T) {
 		}
 		_ = readUntilClosed(conn)
 	})
-	first := launch(t, setup{url: url, fields: resumeFields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
+	first := launch(t, setup{url: url, fields: resumeFields, batcher: s.batcher, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
 	first.nextEvent()
 	wait.Until(t, "something kept", func() bool { return s.storedRecord() != "" })
 	first.stop(cluster.ErrTrustEnded) // as in a crash, nothing more is written
@@ -220,7 +220,7 @@ func TestSessionsThatEnd(t *testing.T) {
 	receive(t, asked, "nothing asked")
 
 	lost := time.Now().Add(-time.Minute)
-	second := launch(t, setup{url: url, fields: resumeFields, book: s.book, claim: s.claim("n2", cluster.ChangeTakeover, lost)})
+	second := launch(t, setup{url: url, fields: resumeFields, batcher: s.batcher, claim: s.claim("n2", cluster.ChangeTakeover, lost)})
 	for _, want := range []string{"resume", "identify"} {
 		if got := receive(t, asked, "nothing asked"); got != want {
 			t.Errorf("asked to %s, want %s", got, want)
@@ -255,7 +255,7 @@ func TestEditedSpec(t *testing.T) {
 				writeTexts(conn, `{"session":"s1"}`)
 				closed <- readUntilClosed(conn)
 			})
-			first := launch(t, setup{url: url, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
+			first := launch(t, setup{url: url, fields: fields, batcher: s.batcher, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
 			receive(t, asked, "nothing asked")
 			_ = first.nextEvent()
 			first.stop(cluster.ErrChanged)
@@ -264,7 +264,7 @@ func TestEditedSpec(t *testing.T) {
 				t.Errorf("closed with %v, want 4000", err)
 			}
 			launch(t, setup{
-				url: url, fields: strings.Replace(fields, edit.from, edit.to, 1), book: s.book, claim: s.claim("n1", cluster.ChangeRenewed, time.Now()),
+				url: url, fields: strings.Replace(fields, edit.from, edit.to, 1), batcher: s.batcher, claim: s.claim("n1", cluster.ChangeRenewed, time.Now()),
 			})
 			if got := receive(t, asked, "nothing asked"); got != edit.asks {
 				t.Errorf("asked to %v, want %s", got, edit.asks)
@@ -285,7 +285,7 @@ func TestResumesItself(t *testing.T) {
 		_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(<-codes, ""), time.Now().Add(time.Second))
 		_ = readUntilClosed(conn)
 	})
-	launch(t, setup{url: url, fields: resumeFields + `, "close_codes": {"no_resume": [4009]}`, book: s.book, claim: s.claim("n1", "", time.Time{})})
+	launch(t, setup{url: url, fields: resumeFields + `, "close_codes": {"no_resume": [4009]}`, batcher: s.batcher, claim: s.claim("n1", "", time.Time{})})
 	for _, turn := range []struct {
 		asks string
 		code int
@@ -328,7 +328,7 @@ func TestMaxAge(t *testing.T) {
 		}
 		<-gone
 	})
-	launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "subscribe": [{"op": "identify"}],
+	launch(t, setup{url: url, batcher: s.batcher, claim: s.claim("n1", "", time.Time{}), fields: `, "subscribe": [{"op": "identify"}],
 		"reconnect": {"initial": "400ms", "max": "400ms"}, "ping": {"type": "message", "interval": "300ms", "message": {"d": "${resume.seq}", "of": "${resume.session}"}},
 		"resume": {"capture": {"seq": "data.s", "session": "data.session"}, "max_age": "1s", "send": {"op": "resume"}}`})
 	for range 4 {
@@ -355,7 +355,7 @@ func TestRefusedSessionExpires(t *testing.T) {
 			began <- struct{}{}
 		}
 	})
-	launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "subscribe": [{"op": "identify"}],
+	launch(t, setup{url: url, batcher: s.batcher, claim: s.claim("n1", "", time.Time{}), fields: `, "subscribe": [{"op": "identify"}],
 		"reconnect": {"initial": "100ms", "max": "100ms"}, "resume": {"capture": {"session": "data.session"}, "max_age": "1s", "send": {"op": "resume"}}`})
 	receive(t, began, "no session")
 	receive(t, began, "no second session")
@@ -374,7 +374,7 @@ func TestQuietSessionOutlivesShortConnections(t *testing.T) {
 		}
 		elapse(pipeline.QuietWait + 500*time.Millisecond)
 	})
-	launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "subscribe": [{"op": "identify"}],
+	launch(t, setup{url: url, batcher: s.batcher, claim: s.claim("n1", "", time.Time{}), fields: `, "subscribe": [{"op": "identify"}],
 		"reconnect": {"initial": "1500ms", "max": "1500ms", "jitter": "none"},
 		"resume": {"capture": {"n": "data.n"}, "max_age": "2900ms", "send": {"op": "resume"}}`})
 	for i, want := range []string{"map[op:identify]", "map[op:resume]", "map[op:resume]"} {
@@ -396,13 +396,13 @@ func TestQuietSessionOutlivesItsHolder(t *testing.T) {
 			_ = readUntilClosed(conn)
 		})
 		fields := resumeFields[:len(resumeFields)-1] + `, "max_age": "1s"}`
-		first := launch(t, setup{url: memoryURL, dial: dial, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
+		first := launch(t, setup{url: memoryURL, dial: dial, fields: fields, batcher: s.batcher, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
 		first.nextEvent()
 		time.Sleep(2 * time.Second)                               // longer than persist_every and max_age
 		next := s.claim("n2", cluster.ChangeTakeover, time.Now()) // the first holder can no longer write, as after a crash
 		first.stop(cluster.ErrTrustEnded)
 		_ = first.awaitExit()
-		launch(t, setup{url: memoryURL, dial: dial, fields: fields, book: s.book, claim: next})
+		launch(t, setup{url: memoryURL, dial: dial, fields: fields, batcher: s.batcher, claim: next})
 		checkResumed(t, asked)
 	})
 }
@@ -431,13 +431,13 @@ func TestQuietSessionMovesWhileBackingOff(t *testing.T) {
 					time.Sleep(2 * time.Second) // longer than persist_every and max_age
 				})
 				fields := strings.Replace(resumeFields[:len(resumeFields)-1], `"100ms"`, `"1m", "jitter": "none"`, 1) + `, "max_age": "1s"}`
-				first := launch(t, setup{url: memoryURL, dial: dial, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
+				first := launch(t, setup{url: memoryURL, dial: dial, fields: fields, batcher: s.batcher, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
 				trouble := first.awaitState(control.StateBackingOff)
 				first.stop(cluster.ErrMoving)
 				_ = first.awaitExit()
 				next := s.claim("n2", cluster.ChangeHandOff, lastRun())
 				next.Past = &trouble
-				launch(t, setup{url: memoryURL, dial: dial, fields: fields, book: s.book, claim: next})
+				launch(t, setup{url: memoryURL, dial: dial, fields: fields, batcher: s.batcher, claim: next})
 				checkResumed(t, asked)
 			})
 		})
@@ -494,7 +494,7 @@ func TestGapOutlastsTheHandshake(t *testing.T) {
 			_ = readUntilClosed(conn)
 		}
 	})
-	h := launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "subscribe": [{"op": "identify"}],
+	h := launch(t, setup{url: url, batcher: s.batcher, claim: s.claim("n1", "", time.Time{}), fields: `, "subscribe": [{"op": "identify"}],
 		"reconnect": {"initial": "100ms"}, "handshake": [{"expect": "data.t == 'hello'"}], "control": [{"when": "data.t == 'invalid'", "do": "new_session"}],
 		"resume": {"capture": {"seq": "data.s", "node": "data.node"}, "send": {"op": "resume", "seq": "${resume.seq}"}}`})
 	e := h.nextEvent()
@@ -532,7 +532,7 @@ func TestResumeNeedsAResumingMessage(t *testing.T) {
 		t.Run(fields, func(t *testing.T) {
 			s := newStateFixture(t)
 			url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { writeTexts(conn, `{"s":1}`) })
-			h := launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `, "reconnect": {"initial": "100ms"},
+			h := launch(t, setup{url: url, batcher: s.batcher, claim: s.claim("n1", "", time.Time{}), fields: `, "reconnect": {"initial": "100ms"},
 				"resume": {"capture": {"seq": "data.s"}}, ` + fields})
 			gaps := 0
 			for messages := 0; messages < 3; {
@@ -592,7 +592,7 @@ func TestCursorAfterRefusals(t *testing.T) {
 				})(w, r)
 			})
 			h := launch(t, setup{
-				url: url + test.query, book: s.book, claim: s.claim("n1", "", time.Time{}),
+				url: url + test.query, batcher: s.batcher, claim: s.claim("n1", "", time.Time{}),
 				fields: quickReconnect + `, "resume": {"capture": {"c": "data.c"}` + strings.Replace(test.resume, "URL", url, 1) + `}`,
 			})
 			if got := receive(t, cursors, "not connected again"); got != test.want {

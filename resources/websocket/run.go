@@ -31,7 +31,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 		return err
 	}
 	var sock *socket
-	footprint.Apart(func() { sock, err = r.newSocket(ctx, c) })
+	footprint.RunOnTemporaryStack(func() { sock, err = r.newSocket(ctx, c) })
 	if err != nil {
 		return cluster.Permanent(err)
 	}
@@ -86,7 +86,7 @@ func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (sock *socket, 
 // buildSocket is the part of newSocket that waits for nothing.
 func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, error) {
 	url, spec, err := r.specs.parse(c.Spec)
-	if err != nil && !cluster.IsOverlooked(err) {
+	if err != nil && !cluster.IsTolerated(err) {
 		return nil, err
 	}
 	sock := &socket{Runner: r, ctx: ctx, held: c.Held, spec: spec, key: c.Key, epoch: c.Epoch}
@@ -98,7 +98,7 @@ func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, err
 		Sink: spec.Sink, Notify: spec.Notify, EmitGaps: spec.EmitGaps, Rules: spec.relinks, Buffer: &spec.Buffer, Acks: sock.acks,
 		Replays: spec.Resume != nil || sock.acks != nil, Address: slog.Any("url", sock),
 	}
-	sock.resume = newResumeState(spec.Resume, r.env.Book, c, func(msg string, err error) { sock.feed.Log(slog.LevelWarn, msg, "err", err) })
+	sock.resume = newResumeState(spec.Resume, r.env.Batcher, c, func(msg string, err error) { sock.feed.Log(slog.LevelWarn, msg, "err", err) })
 	_ = sock.url.Parse(url) // validated with the spec
 	if sock.resume != nil {
 		sock.resume.inHandshake = usesResume(sock.url.Template) || spec.Headers.Uses("resume") ||
@@ -126,7 +126,7 @@ func (sock *socket) runConnection() *pipeline.Failure {
 	var s *session
 	var cause *failure
 	for cause == nil || sock.fallBack(s, cause) {
-		footprint.Apart(func() {
+		footprint.RunOnTemporaryStack(func() {
 			if s, cause = sock.openSession(); cause != nil {
 				sock.closeOldConn(cause)
 			} else if err := cmp.Or(s.runDueTasks(), sock.finishReplacement(s)); err != nil {

@@ -372,7 +372,7 @@ func TestNewConnectionOpensBeforeTheOldCloses(t *testing.T) {
 	})
 	s := newStateFixture(t)
 	h := launch(t, setup{
-		url: url, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}),
+		url: url, batcher: s.batcher, claim: s.claim("n1", cluster.ChangeNew, time.Time{}),
 		fields: `, "resume": {"capture": {"url": "data.next"}, "url": "${resume.url}"}, "control": [{"when": "data.next != nil", "do": "reconnect"}],
 		"filter": "data.n != nil", "id": "data.n"`,
 	})
@@ -409,11 +409,11 @@ func TestOnlyNewSessionsAreLimited(t *testing.T) {
 		_ = readUntilClosed(conn)
 	})
 	fields := strings.Replace(resumeFields, `"persist_every"`, `"unlimited": true, "persist_every"`, 1)
-	first := launch(t, setup{url: url, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
+	first := launch(t, setup{url: url, fields: fields, batcher: s.batcher, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
 	first.nextEvent()
 	first.stop(cluster.ErrMoving)
 	_ = first.awaitExit()
-	launch(t, setup{url: url, fields: fields + `, "connect_limit": {"rate": "1/1h"}`, book: s.book, claim: s.claim("n2", cluster.ChangeNew, time.Time{})})
+	launch(t, setup{url: url, fields: fields + `, "connect_limit": {"rate": "1/1h"}`, batcher: s.batcher, claim: s.claim("n2", cluster.ChangeNew, time.Time{})})
 	for _, want := range []string{"identify", "resume"} {
 		if got := receive(t, asked, "nothing asked"); got != want {
 			t.Errorf("asked to %v, want %s", got, want)

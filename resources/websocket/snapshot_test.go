@@ -57,7 +57,7 @@ func awaitSignal(t *testing.T, signal <-chan struct{}) {
 // startWithState runs a spec that stores a position.
 func startWithState(t *testing.T, spec string) *testRun {
 	s := newMemoryState(t)
-	return launch(t, setup{fields: spec, book: s.book, claim: s.claim("n1", "", time.Time{})})
+	return launch(t, setup{fields: spec, batcher: s.batcher, claim: s.claim("n1", "", time.Time{})})
 }
 
 // expectStream checks the data of the next events. "gap" stands for a gap.

@@ -283,12 +283,12 @@ func (s *spec) checkAddress() error {
 	case s.URLFrom == nil:
 		address = s.checkOwnURL(s.URL)
 	case s.URL != "":
-		address = specs.Wrong("url", "is set together with url_from; remove one of them")
+		address = specs.Invalid("url", "is set together with url_from; remove one of them")
 	default:
 		address = s.URLFrom.check(s)
 	}
 	own := append(slices.Clip(reservedHeaders), s.Auth.Header())
-	digest := specs.WrongIf(s.Auth.Digest(), "auth.type", `is "digest", which works only for HTTP requests, not for a websocket handshake`)
+	digest := specs.InvalidIf(s.Auth.Digest(), "auth.type", `is "digest", which works only for HTTP requests, not for a websocket handshake`)
 	return errors.Join(s.Network.Check(), address, digest, s.Headers.Check("headers", s.Secrets, s.Auth.NeedsToken(), own...),
 		s.checkHeaderReferences(s.Headers), s.Auth.Check(&s.Network), s.TLS.Check())
 }
@@ -297,14 +297,14 @@ func (s *spec) checkAddress() error {
 func (s *spec) checkOwnURL(raw string) error {
 	var u placeholder.URL[sendEnv]
 	err := u.Compile("url", raw, s.Secrets, s.Auth.NeedsToken(), s.checkURL)
-	return errors.Join(err, s.checkReferences("url", u.Template), specs.WrongIf(u.Template.Uses("data") && !usesResume(u.Template), "url",
+	return errors.Join(err, s.checkReferences("url", u.Template), specs.InvalidIf(u.Template.Uses("data") && !usesResume(u.Template), "url",
 		"uses data, but no message has arrived before connecting; capture the value, and write ${resume.name}"))
 }
 
 // checkURL validates a WebSocket URL and checks that network.ports allows its port.
 func (s *spec) checkURL(field, raw string) error {
 	overlooked := httpx.CheckURL(field, raw, "ws", "wss")
-	if len(s.Network.Ports) == 0 || overlooked != nil && !cluster.IsOverlooked(overlooked) {
+	if len(s.Network.Ports) == 0 || overlooked != nil && !cluster.IsTolerated(overlooked) {
 		return overlooked
 	}
 	_, port, err := net.SplitHostPort(httpx.HostOf(raw))
@@ -317,7 +317,7 @@ func (s *spec) checkURL(field, raw string) error {
 
 // checkServerURL validates a URL that a server supplied. It rejects a downgrade from TLS in primary to plain text.
 func (s *spec) checkServerURL(raw, primary string) error {
-	var errs *specs.SpecError
+	var errs *specs.Error
 	if err := s.checkURL("url", raw); errors.As(err, &errs) && !errs.PassedBefore {
 		return errors.New("the url from the server " + errs.Problem)
 	}
@@ -335,7 +335,7 @@ func isSecure(raw string) bool {
 
 func (u *urlFrom) check(s *spec) error {
 	return errors.Join(
-		specs.WrongIf(u.Extract.Empty(), "url_from.extract", `is missing; set an expression that finds the url in the response, such as "data.url"`),
+		specs.InvalidIf(u.Extract.Empty(), "url_from.extract", `is missing; set an expression that finds the url in the response, such as "data.url"`),
 		u.httpCall.check(s, "url_from"),
 	)
 }
@@ -347,7 +347,7 @@ func (c *httpCall) check(s *spec, field string) error {
 	err := c.Endpoint.Check(&c.Request, hasToken, &s.Network)
 	return specs.Within(field, errors.Join(
 		err, s.checkReferences("url", c.URL.Template), s.checkHeaderReferences(c.Headers),
-		specs.WrongIf(c.Method == "GET" && len(c.Body) > 0, "body", `is set, but method "GET" has no body`),
+		specs.InvalidIf(c.Method == "GET" && len(c.Body) > 0, "body", `is set, but method "GET" has no body`),
 		placeholder.Check("body", c.Body, c.Secrets), s.checkReferences("body", c.Body), placeholder.CheckToken("body", c.Body, hasToken),
 	))
 }
@@ -388,17 +388,17 @@ func (s *spec) checkTiming() error {
 	limit := s.messageLimit()
 	rate, pings := s.SendRate.PerSecond(), time.Duration(s.Ping.Interval*9/10) // the shortest interval after jitter
 	return errors.Join(
-		specs.WrongIf(s.Ping.Type == pingMessage && len(s.Ping.Message) == 0, "ping.message", `is missing; a ping of type "message" needs one`),
-		specs.WrongIf(s.Ping.Type != pingMessage && len(s.Ping.Message) > 0, "ping",
+		specs.InvalidIf(s.Ping.Type == pingMessage && len(s.Ping.Message) == 0, "ping.message", `is missing; a ping of type "message" needs one`),
+		specs.InvalidIf(s.Ping.Type != pingMessage && len(s.Ping.Message) > 0, "ping",
 			fmt.Sprintf("has a message, which type %q does not use", s.Ping.Type)),
-		specs.WrongIf(s.Ping.Type == pingNone && s.IdleTimeout == 0, "ping.type",
+		specs.InvalidIf(s.Ping.Type == pingNone && s.IdleTimeout == 0, "ping.type",
 			`is "none" and idle_timeout is 0: a dead connection would never be noticed; set one of them`),
 		s.Reconnect.Check(),
-		specs.WrongIf(s.MaxLifetime > 0 && s.MaxLifetime < s.Reconnect.Initial, "max_lifetime",
+		specs.InvalidIf(s.MaxLifetime > 0 && s.MaxLifetime < s.Reconnect.Initial, "max_lifetime",
 			"is below reconnect.initial: connections would be renewed faster than failed ones are retried"),
-		specs.WrongIf(s.Ping.Type == pingMessage && rate > 0 && rate*pings.Seconds() <= 1, "ping.interval",
+		specs.InvalidIf(s.Ping.Type == pingMessage && rate > 0 && rate*pings.Seconds() <= 1, "ping.interval",
 			"leaves no room for other messages within send_rate; raise one of them"),
-		specs.WrongIf(s.Buffer.MaxBytes > 0 && int64(s.Buffer.MaxBytes) < limit, "buffer.max_bytes",
+		specs.InvalidIf(s.Buffer.MaxBytes > 0 && int64(s.Buffer.MaxBytes) < limit, "buffer.max_bytes",
 			fmt.Sprintf("has no room for one message of %d bytes; raise it, or lower max_message_size", limit)),
 	)
 }
@@ -410,9 +410,9 @@ func (s *spec) checkMessages() error {
 	for i, step := range s.Handshake {
 		field := fmt.Sprintf("handshake[%d]", i)
 		errs = append(errs,
-			specs.WrongIf(step.Expect.Empty() == (len(step.Send) == 0), field, "must have either expect or send"),
-			specs.WrongIf(step.Expect.Empty() && !step.Fatal.Empty(), field+".fatal", "is for steps with expect"),
-			specs.WrongIf(step.Expect.Empty() && step.Deliver, field+".deliver", "is for steps with expect"),
+			specs.InvalidIf(step.Expect.Empty() == (len(step.Send) == 0), field, "must have either expect or send"),
+			specs.InvalidIf(step.Expect.Empty() && !step.Fatal.Empty(), field+".fatal", "is for steps with expect"),
+			specs.InvalidIf(step.Expect.Empty() && step.Deliver, field+".deliver", "is for steps with expect"),
 			s.checkTemplate(field+".send", step.Send))
 	}
 	for i := range s.Requests {
@@ -435,24 +435,24 @@ func (s *spec) checkResume() error {
 		return nil
 	}
 	errs := []error{
-		specs.WrongIf(len(r.Capture) == 0, "resume.capture",
+		specs.InvalidIf(len(r.Capture) == 0, "resume.capture",
 			`is missing: there would be nothing to resume with; add a value, such as {"seq": "data.seq"}`),
 		s.checkTemplate("resume.send", r.Send),
 		s.checkTemplate("resume.url", r.URL),
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Capture)) {
-		errs = append(errs, specs.WrongIf(r.Capture[name].Empty(), "resume.capture."+name, "is empty"))
+		errs = append(errs, specs.InvalidIf(r.Capture[name].Empty(), "resume.capture."+name, "is empty"))
 	}
 	return errors.Join(errs...)
 }
 
 // checkCodes validates close_on_handover and close_codes.
 func (s *spec) checkCodes() error {
-	errs := []error{specs.WrongIf(s.CloseOnHandover > 1001 && s.CloseOnHandover < 3000, "close_on_handover",
+	errs := []error{specs.InvalidIf(s.CloseOnHandover > 1001 && s.CloseOnHandover < 3000, "close_on_handover",
 		"must be 1000, 1001 or from 3000 to 4999")}
 	for _, code := range slices.Concat(s.CloseCodes.Fatal, s.CloseCodes.NoResume, s.CloseCodes.Slow) {
 		if !canReceive(code) {
-			errs = append(errs, specs.Wrong("close_codes",
+			errs = append(errs, specs.Invalid("close_codes",
 				fmt.Sprintf("has %d, which is not a valid close code; use 1000 to 1003, 1005 (for none), 1007 to 1013 and 3000 to 4999", code)))
 		}
 	}

@@ -28,7 +28,7 @@ var secretPlaceholder = regexp.MustCompile(`\$\{secret:[^}]*\}`)
 
 // checkSubprotocols validates subprotocols as far as they are written in the spec, and refuses their header.
 func (s *spec) checkSubprotocols() error {
-	errs := []error{specs.WrongIf(s.Headers.Has(protocolHeader), "headers",
+	errs := []error{specs.InvalidIf(s.Headers.Has(protocolHeader), "headers",
 		`has Sec-WebSocket-Protocol, which a spec cannot set; list its values in subprotocols, such as ["bearer", {"from_env": "NAME"}]`)}
 	for i, p := range s.Subprotocols {
 		errs = append(errs, s.checkSubprotocol(fmt.Sprintf("subprotocols[%d]", i), p))
@@ -42,18 +42,18 @@ func (s *spec) checkSubprotocol(field string, p subprotocol) error {
 	if p.Template != nil {
 		outline, _ := p.Template.Outline()
 		text = secretPlaceholder.ReplaceAllString(strings.TrimSpace(outline), "*")
-		return errors.Join(s.checkTemplate(field, p.Template), specs.WrongIf(!httpguts.ValidHeaderFieldName(text), field, invalidSubprotocol))
+		return errors.Join(s.checkTemplate(field, p.Template), specs.InvalidIf(!httpguts.ValidHeaderFieldName(text), field, invalidSubprotocol))
 	}
 	_, err := placeholder.ParseText[sendEnv](field, text)
-	switch unfilled, ok := errors.AsType[*specs.SpecError](err); {
+	switch unfilled, ok := errors.AsType[*specs.Error](err); {
 	case ok: // a header may go on with the literal text, but that is never a valid subprotocol
-		return specs.Wrong(field, unfilled.Problem)
+		return specs.Invalid(field, unfilled.Problem)
 	case !isWritten:
 		return nil
 	case text == "":
-		return specs.Wrong(field, "is empty; remove it")
+		return specs.Invalid(field, "is empty; remove it")
 	}
-	return specs.WrongIf(!httpguts.ValidHeaderFieldName(text), field, invalidSubprotocol)
+	return specs.InvalidIf(!httpguts.ValidHeaderFieldName(text), field, invalidSubprotocol)
 }
 
 // fillSubprotocols returns the subprotocols to offer in one attempt, whose access token is token. A foreign target gets

@@ -55,7 +55,7 @@ func TestSubprotocolsOfEachConnection(t *testing.T) {
 	})
 	url, expect := serveOffers(t, `{"seq":7}`)
 	s := newStateFixture(t)
-	h := launch(t, setup{url: url, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}), fields: `, "network": {"allow_http": true},
+	h := launch(t, setup{url: url, batcher: s.batcher, claim: s.claim("n1", cluster.ChangeNew, time.Time{}), fields: `, "network": {"allow_http": true},
 		"auth": {"type": "login", "url": "` + api + `", "token": "data.session", "header": ""},
 		"subprotocols": ["v2", {"from_file": "` + file + `"}, "${token}", "${resume.seq}"], "resume": {"capture": {"seq": "data.seq"}},
 		"control": [{"when": "resume.seq == nil", "do": "new_token"}], "reconnect": {"initial": "100ms"}`})
@@ -74,7 +74,7 @@ func TestSubprotocolsOfAnotherOrigin(t *testing.T) {
 	other, expectOther := serveOffers(t)
 	url, expect := serveOffers(t, `{"next":"`+other+`"}`)
 	s := newStateFixture(t)
-	launch(t, setup{url: url, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}), fields: `, "secrets": {"key": "of-spec"},
+	launch(t, setup{url: url, batcher: s.batcher, claim: s.claim("n1", cluster.ChangeNew, time.Time{}), fields: `, "secrets": {"key": "of-spec"},
 		"subprotocols": ["v2", {"from_env": "FEED_KEY"}, "${secret:key}"],
 		"resume": {"capture": {"url": "data.next"}, "url": "${resume.url}"}, "control": [{"when": "data.next != nil", "do": "reconnect"}]`})
 	expect("v2, of-env, of-spec")
@@ -125,7 +125,7 @@ func TestSubprotocolSpecErrors(t *testing.T) {
 		`"headers": {"sec-websocket-protocol": "${secret:key}"}`: "list its values in subprotocols",
 	} {
 		_, err := readSpec([]byte(`{"url": "wss://x.example/", "secrets": {"key": "k"}, ` + fields + `}`))
-		if got := fmt.Sprint(err); !strings.Contains(got, want) || strings.Contains(got, "opensesame") || cluster.IsOverlooked(err) {
+		if got := fmt.Sprint(err); !strings.Contains(got, want) || strings.Contains(got, "opensesame") || cluster.IsTolerated(err) {
 			t.Errorf("%s: got %q, want a refusal with %q and no secret", fields, got, want)
 		}
 	}

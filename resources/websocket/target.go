@@ -86,7 +86,7 @@ func (sock *socket) fetchURL(values exprEnv) (string, *failure) {
 		return "", newFailure(pipeline.RetryBackoff, "request url_from: extract: %w", err).withVerdict(tokenSuspect)
 	case !isText || to == "":
 		return "", newFailure(pipeline.RetryBackoff, "request url_from: extract found no string in the response; is the response an error, or is url_from.extract wrong?%s",
-			httpx.Said(raw)).withVerdict(tokenSuspect)
+			httpx.FormatServerMessage(raw)).withVerdict(tokenSuspect)
 	}
 	if err := sock.spec.checkServerURL(to, from.URL.Outline); err != nil {
 		return "", newFailure(pipeline.RetryBackoff, "request url_from: %w", err)

@@ -47,11 +47,11 @@ func (s *spec) checkReferences(field string, t template) error {
 	var errs []error
 	for _, name := range t.Members("resume") {
 		if s.Resume == nil || s.Resume.Capture[name].Empty() {
-			errs = append(errs, specs.Wrong(field, fmt.Sprintf(`uses resume.%s, which is not in resume.capture; add it there, such as {%[1]q: "data.%[1]s"}`, name)))
+			errs = append(errs, specs.Invalid(field, fmt.Sprintf(`uses resume.%s, which is not in resume.capture; add it there, such as {%[1]q: "data.%[1]s"}`, name)))
 		}
 	}
 	if s.URLFrom == nil && len(t.Members("url_from")) > 0 {
-		errs = append(errs, specs.Wrong(field, "uses the response to url_from, but the spec has no url_from"))
+		errs = append(errs, specs.Invalid(field, "uses the response to url_from, but the spec has no url_from"))
 	}
 	return errors.Join(errs...)
 }

@@ -81,11 +81,11 @@ func (sock *socket) discardTokens(v tokenVerdict) {
 	}
 }
 
-// recordToken notes that the connection relies on a token of poster.
-func (c *httpClients) recordToken(poster *httpclient.Poster, token tokens.Access) {
+// recordToken notes that the connection relies on a token of client.
+func (c *httpClients) recordToken(client *httpclient.Client, token tokens.Access) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.used[poster] = token
+	c.used[client] = token
 	if c.tokensEnd.IsZero() || !token.End.IsZero() && token.End.Before(c.tokensEnd) {
 		c.tokensEnd = token.End
 	}
@@ -101,7 +101,7 @@ func (c *httpClients) takeTokensEnd() (end time.Time) {
 	return end
 }
 
-// listTokens returns the last token that was recorded for each poster.
+// listTokens returns the last token that was recorded for each client.
 func (c *httpClients) listTokens() []tokens.Access {
 	c.mu.Lock()
 	defer c.mu.Unlock()

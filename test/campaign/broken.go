@@ -84,7 +84,7 @@ func listBrokenEngines() []brokenBuild {
 		},
 		{
 			check: checkHeldTwice, broken: "a node that joins ignores revoked leases",
-			edits:  []edit{{"cluster/fold.go", "		v.findRevokedLeases(now)\n", ""}},
+			edits:  []edit{{"cluster/fold.go", "		v.startRevocationWaits(now)\n", ""}},
 			faults: []string{"etcd leader paused with a node"},
 		},
 		{

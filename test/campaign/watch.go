@@ -29,9 +29,9 @@ type change struct {
 	version int64           // etcd's version: the number of puts since the key was created
 	seen    cluster.Instant
 
-	node          string       // of a claim: the holder
-	process       cluster.Life // of a node's key
-	leaving, over bool         // of a node's key: the node shuts down gracefully; its term is marked as over
+	node          string                  // of a claim: the holder
+	process       cluster.ProcessIdentity // of a node's key
+	leaving, over bool                    // of a node's key: the node shuts down gracefully; its term is marked as over
 }
 
 // keyWatch watches one folder of keys on all members concurrently. If one member misses a change, because it is frozen,
@@ -86,7 +86,7 @@ func (w *keyWatch) record(e *clientv3.Event, seen cluster.Instant) {
 		Node    string
 		Leaving bool
 		Over    *struct{}
-		Life    cluster.Life
+		Life    cluster.ProcessIdentity
 	}
 	if json.Unmarshal(e.Kv.Value, &value) == nil {
 		c.node, c.process, c.leaving, c.over = value.Node, value.Life, value.Leaving, value.Over != nil

@@ -29,17 +29,17 @@ var doubtMutants = []mutant{
 	},
 	{
 		rule: "An outage leaves few events in doubt.", broken: "tries that end in doubt are as frequent as others",
-		edits: []edit{{"resources/webhook/admission_pacer.go", "o.verdict == inDoubt && !p.retriesDoubt", "false"}},
+		edits: []edit{{"resources/webhook/admission_pacer.go", "o.effect == inDoubt && !t.retriesDoubt", "false"}},
 		in:    "resources/webhook", test: "TestLongOutageLeavesFewEventsInDoubt", output: `timeouts: \d+ events were tried`,
 	},
 	{
 		rule: "An outage leaves few events in doubt.", broken: "a move closes the breaker",
-		edits: []edit{{"resources/webhook/lane_persist.go", ", Outage: l.pacer.blind", ""}},
+		edits: []edit{{"resources/webhook/lane_persist.go", ", Outage: l.throttle.blind", ""}},
 		in:    "resources/webhook", test: "TestLongOutageLeavesFewEventsInDoubt", output: `holder changes: \d+ events were tried`,
 	},
 	{
 		rule: "Only time in which something fails can disable a webhook.", broken: "a quiet week counts as failing",
-		edits: []edit{{"resources/webhook/admission_pacer.go", "!p.wasIdle || elapsed <= p.maxIdle", "true"}},
+		edits: []edit{{"resources/webhook/admission_pacer.go", "!t.wasIdle || elapsed <= t.maxIdle", "true"}},
 		in:    "resources/webhook", test: "TestQuietTimeIsNoFailure", output: `disabled by one 503`,
 	},
 }

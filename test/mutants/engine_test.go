@@ -24,7 +24,7 @@ var engineMutants = []mutant{
 	},
 	{
 		rule: "A spec that ran before keeps running under a version with stricter validation.", broken: "a legacy spec is refused like a new one",
-		edits: []edit{{"hold.go", "!(IsOverlooked(err) && l.mayHaveRun(h, rev))", "true"}},
+		edits: []edit{{"hold.go", "!(IsTolerated(err) && l.mayHaveRun(h, rev))", "true"}},
 		test:  "TestLegacySpecKeepsRunningWithAWarning", output: `of the old one is noted`,
 	},
 	{

@@ -19,7 +19,7 @@ var exposureMutants = []mutant{
 	},
 	{
 		rule: "Specs and last lines are shown only with put, or locally.", broken: "read is enough",
-		edits: []edit{{"internal/node/server/authorize.go", "err == nil && !s.Access.Asks(), mayPut", "err == nil, mayPut"}},
+		edits: []edit{{"internal/node/server/authorize.go", "err == nil && !s.Access.RequiresAuthentication(), mayPut", "err == nil, mayPut"}},
 		in:    "internal/node/server", test: "TestWhoSeesSpecsAndLastLines", output: `without put.*the last line: false`,
 	},
 	{

@@ -59,7 +59,7 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "Token records are stored first.", broken: "a token record waits behind cursors",
-		edits: []edit{{"internal/state/tokens.go", "p.replaceKey(ctx, rankTokens,", "p.replaceKey(ctx, rankRegular,"}},
+		edits: []edit{{"internal/state/tokens.go", "s.replaceKey(ctx, rankTokens,", "s.replaceKey(ctx, rankRegular,"}},
 		in:    "internal/state", test: "TestTokensGoFirst", output: `want the token stored`,
 	},
 	{
@@ -129,7 +129,7 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "A slow etcd gets fewer writes at a time.", broken: "four requests stay in flight",
-		edits: []edit{{"internal/state/batcher.go", "d.inFlight+d.withheld < maxInFlight", "d.inFlight < maxInFlight"}},
+		edits: []edit{{"internal/state/batcher.go", "q.inFlight+q.withheld < maxInFlight", "q.inFlight < maxInFlight"}},
 		in:    "internal/state", test: "TestASlowStoreGetsOneRequestAtATime", output: `want one request in flight`,
 	},
 	{
@@ -185,7 +185,7 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "A new secret is hidden in a repeated text.", broken: "the last result is reused for ever",
-		edits: []edit{{"internal/specs/secrets/secrets.go", "\th.changes.Add(1)\n", ""}},
+		edits: []edit{{"internal/specs/secrets/secrets.go", "\tr.changes.Add(1)\n", ""}},
 		in:    "internal/specs/secrets", test: "TestSetHidesARepeatedText", output: `want the token hidden`,
 	},
 }

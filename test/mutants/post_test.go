@@ -9,7 +9,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A redirect to another origin gets no credentials.", broken: "another origin gets the credentials",
-		edits: []edit{{"resources/internal/httpclient/fetch.go", "trusted = trusted && SameOrigin(to, c.origin)", "trusted = trusted || SameOrigin(to, c.origin)"}},
+		edits: []edit{{"resources/internal/httpclient/fetch.go", "trusted = trusted && SameOrigin(to, ch.origin)", "trusted = trusted || SameOrigin(to, ch.origin)"}},
 		in:    "resources/internal/httpclient", test: "TestFetchFollowsRedirects", output: `another origin got`,
 	},
 	{
@@ -54,7 +54,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "An event is delivered only if its whole body was written.", broken: "any 2xx counts",
-		edits: []edit{{"resources/internal/httpclient/post.go", "!a.request.written && (", "false && ("}},
+		edits: []edit{{"resources/internal/httpclient/post.go", "!resp.request.written && (", "false && ("}},
 		in:    "resources/internal/httpclient", test: "TestAnswerBeforeTheBodyIsAFailure", output: `Accepted:true`,
 	},
 	{
@@ -89,7 +89,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A redirect is a refusal.", broken: "a redirect counts as accepted",
-		edits: []edit{{"resources/internal/httpclient/post.go", "ok := a.Status/100 == 2", "ok := a.Status/100 <= 3"}},
+		edits: []edit{{"resources/internal/httpclient/post.go", "ok := resp.Status/100 == 2", "ok := resp.Status/100 <= 3"}},
 		in:    "resources/webhook", test: "TestRedirects", output: `verdict 1, .* want 2`,
 	},
 	{
@@ -119,13 +119,13 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "Only the account's own credentials count as refused.", broken: "a 401 hides the failed refresh",
-		edits: []edit{{"resources/internal/httpclient/post.go", "if err != nil && p.target.Auth.NeedsToken() {", "if err != nil && false {"}},
+		edits: []edit{{"resources/internal/httpclient/post.go", "if err != nil && c.target.Auth.NeedsToken() {", "if err != nil && false {"}},
 		in:    "resources/internal/httpclient", test: "TestPostReportsWhyATokenWasNotReplaced", output: `Status:401`,
 	},
 	{
-		rule: "A refresh token does not expire unused.", broken: "an idle poster is not kept fresh",
-		edits: []edit{{"resources/internal/httpclient/post.go", "l != nil && c.sample == nil {", "false {"}},
-		in:    "resources/internal/httpclient", test: "TestIdlePosterRefreshes", output: `no refresh in the background`,
+		rule: "A refresh token does not expire unused.", broken: "an idle client is not kept fresh",
+		edits: []edit{{"resources/internal/httpclient/post.go", "l != nil && ps.sample == nil {", "false {"}},
+		in:    "resources/internal/httpclient", test: "TestIdleClientRefreshes", output: `no refresh in the background`,
 	},
 	{
 		rule: "A refresh token does not expire unused.", broken: "its lifetime is not read",

@@ -62,7 +62,7 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "A restarted process does not grant the burst again.", broken: "a new bucket is full",
-		edits: []edit{{"resources/internal/pacing/budget.go", "&tokenBucket{updatedAt: b.startedAt,", "&tokenBucket{updatedAt: b.startedAt.Add(-time.Hour),"}},
+		edits: []edit{{"resources/internal/pacing/budget.go", "&tokenBucket{updatedAt: l.startedAt,", "&tokenBucket{updatedAt: l.startedAt.Add(-time.Hour),"}},
 		in:    "resources/internal/pacing", test: "TestConnectLimitOfARestart", output: `connections in .* are allowed`,
 	},
 	{

@@ -15,7 +15,7 @@ var stateMutants = []mutant{
 	{
 		rule: "A write without a response is retried.", broken: "a write that had no answer is given up",
 		edits: []edit{{"internal/state/book.go", "if group = left; ctx.Err() != nil {", "if group = left; failed != nil || ctx.Err() != nil {"}},
-		in:    "internal/state", test: "TestAWriteOutlivesAFrozenStore", output: `book is closed`,
+		in:    "internal/state", test: "TestAWriteOutlivesAFrozenStore", output: `stopped storing state`,
 	},
 	{
 		rule: "A resource and its record are written together.", broken: "the record has no guard on the resource",
@@ -24,7 +24,7 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "Only the holder edits.", broken: "edits have no fence",
-		edits: []edit{{"internal/state/edit.go", "{p.claim, {Path: path, Rev: e.Rev}}", "{{Path: path, Rev: e.Rev}, {Path: path, Rev: e.Rev}}"}},
+		edits: []edit{{"internal/state/edit.go", "{s.claim, {Path: path, Rev: e.Rev}}", "{{Path: path, Rev: e.Rev}, {Path: path, Rev: e.Rev}}"}},
 		in:    "internal/state", test: "TestEditIsFenced", output: `kept`,
 	},
 	{
@@ -63,9 +63,9 @@ var stateMutants = []mutant{
 		in:    "resources/internal/tokens", test: "TestCloseStoresAnUnsavedToken", output: `before the refresh token was stored`,
 	},
 	{
-		rule: "A stop stores an unsaved refresh token.", broken: "the Book drops its outbox",
+		rule: "A stop stores an unsaved refresh token.", broken: "the Batcher drops its outbox",
 		edits: []edit{{"internal/state/book.go", "; b.flushTokens(ctx)", ""}},
-		in:    "resources/internal/tokens", test: "TestStoppingNode", output: `the Book stopped before|the last line`,
+		in:    "resources/internal/tokens", test: "TestStoppingNode", output: `the Batcher stopped before|the last line`,
 	},
 	{
 		rule: "A refresh token does not expire unused.", broken: "the stated lifetime is ignored",

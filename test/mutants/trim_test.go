@@ -112,7 +112,7 @@ var trimMutants = []mutant{
 	},
 	{
 		rule: "A glob subscriber forgets empty topics.", broken: "any subscriber keeps a topic",
-		edits: []edit{{"internal/eventlog/log.go", "; !hasGlobs {", "; !hasGlobs || f != nil {"}},
-		in:    "internal/eventlog", test: "TestGlobFeedForgetsEmptyTopics", output: `want no topics`,
+		edits: []edit{{"internal/eventlog/log.go", "; !hasGlobs {", "; !hasGlobs || sub != nil {"}},
+		in:    "internal/eventlog", test: "TestGlobSubscriptionForgetsEmptyTopics", output: `want no topics`,
 	},
 }

@@ -78,7 +78,7 @@ var trustMutants = []mutant{
 		test:  "TestALongElectionTimeoutIsNoticed", output: `the margin is`,
 	},
 	{
-		rule: "With OutliveNaps, runners get the stop budget from when the process resumes.", broken: "a resumed process exits immediately",
+		rule: "With SurvivesSuspension, runners get the stop budget from when the process resumes.", broken: "a resumed process exits immediately",
 		edits: []edit{{"trust.go", "max(l.deadline(), l.lossSeenAt.Add(t.timing.stop))", "l.deadline()"}},
 		test:  "TestProcessSurvivesASuspend", output: `exit after`,
 	},

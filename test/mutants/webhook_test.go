@@ -64,7 +64,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An intent that a holder left without an outcome is in doubt.", broken: "an intent without an outcome is resent",
-		edits: []edit{{"resources/webhook/lane_persist.go", "l.handleInDoubt(d, outcome{verdict: inDoubt, err: errOrphaned}, now)", "l.schedule(d, now)"}},
+		edits: []edit{{"resources/webhook/lane_persist.go", "l.handleInDoubt(d, outcome{effect: inDoubt, err: errOrphaned}, now)", "l.schedule(d, now)"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `is sent again in mode`,
 	},
 	{
@@ -122,7 +122,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A new event probes the breaker.", broken: "a failed event probes the breaker",
-		edits: []edit{{"resources/webhook/lane.go", "if !due || l.pacer.isOpen() {", "if !due {"}},
+		edits: []edit{{"resources/webhook/lane.go", "if !due || l.throttle.isOpen() {", "if !due {"}},
 		in:    "resources/webhook", test: "TestANewEventProbesTheBreaker", output: `probes the breaker`,
 	},
 	{
@@ -197,7 +197,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Retry-After pauses all requests to the receiver.", broken: "Retry-After delays only one event",
-		edits: []edit{{"resources/webhook/admission_pacer.go", "	at = p.pausedUntil\n", "	at = time.Time{}\n"}},
+		edits: []edit{{"resources/webhook/admission_pacer.go", "	at = t.pausedUntil\n", "	at = time.Time{}\n"}},
 		in:    "resources/webhook", test: "TestRetryAfterSlowsTheLane", output: `was sent before the hour was over`,
 	},
 	{
@@ -322,12 +322,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Unanswered requests count towards a trial on another node.", broken: "the node learns of no unanswered request",
-		edits: []edit{{"resources/webhook/loop.go", "lp.lane.pacer.recordAnswer(r.outcome.err, now)", "_ = now"}},
+		edits: []edit{{"resources/webhook/loop.go", "lp.lane.throttle.recordAnswer(r.outcome.err, now)", "_ = now"}},
 		in:    "resources/webhook", test: "TestUnansweredRequestsAreReported", output: `want an unanswered`,
 	},
 	{
 		rule: "The next holder tests a silent receiver.", broken: "a moved webhook waits for its schedule",
-		edits: []edit{{"resources/webhook/lane_persist.go", "l.pacer.resumeOutage(now)\n\t}", "_ = now\n\t}"}},
+		edits: []edit{{"resources/webhook/lane_persist.go", "l.throttle.resumeOutage(now)\n\t}", "_ = now\n\t}"}},
 		in:    "resources/webhook", test: "TestNextHolderTestsASilentReceiver", output: `want 1 events`,
 	},
 }

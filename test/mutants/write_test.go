@@ -45,12 +45,12 @@ var writeMutants = []mutant{
 	},
 	{
 		rule: "An old term is revoked only when its worker is proven dead.", broken: "a life that can't be judged counts as dead",
-		edits: []edit{{"term.go", "	case verdict == Dead:\n", "	case verdict != Alive:\n"}},
+		edits: []edit{{"term.go", "	case liveness == Dead:\n", "	case liveness != Alive:\n"}},
 		test:  "TestUnknownLivenessRevokesNoLeases", output: overlap,
 	},
 	{
 		rule: "A second process with a live node's id is refused, with that node's address.", broken: "a second process waits",
-		edits: []edit{{"term.go", "case verdict == Alive && !p.Leaving:", "case false:"}},
+		edits: []edit{{"term.go", "case liveness == Alive && !p.Leaving:", "case false:"}},
 		test:  "TestASecondProcessIsRefused", output: `was not refused`,
 	},
 	{

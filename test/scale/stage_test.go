@@ -139,7 +139,7 @@ func (s *stage) putResources(kind, spec string, n int) {
 
 // fakeNode is a node that exists only as keys in etcd. No process runs it.
 type fakeNode struct {
-	cluster.Guarded // the state that its supervisor would have
+	cluster.LeaseReport // the state that its supervisor would have
 }
 
 // putFakeNode writes a node with claims on the resources numbered from to to-1. Its leases outlive the test.
@@ -163,7 +163,7 @@ func (s *stage) putFakeNode(term cluster.TermID, kind string, from, to int) fake
 		on := clientv3.WithLease(clientv3.LeaseID(term.Lease(1 + i/claimsPerLease)))
 		return clientv3.OpPut(prefix+cluster.ClaimPath(resourceKey(kind, from+i)), value, on)
 	})
-	return fakeNode{cluster.Guarded{Node: id, Term: term, Live: []cluster.Span{{Last: last}}}}
+	return fakeNode{cluster.LeaseReport{Node: id, Term: term, Live: []cluster.Span{{Last: last}}}}
 }
 
 // crash ends the node's term, as a supervisor does for a crashed worker.
@@ -172,7 +172,7 @@ func (g fakeNode) crash(s *stage) {
 	if *revoked {
 		g.Node = ""
 	}
-	s.must(cluster.EndTerm(s.ctx, s.store, g.Guarded, "killed", 0))
+	s.must(cluster.EndTerm(s.ctx, s.store, g.LeaseReport, "killed", 0))
 }
 
 // sleep waits for d. Use it only to observe an idle cluster or to poll.

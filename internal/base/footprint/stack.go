@@ -58,11 +58,12 @@ func GrowStackForRequest() {
 //go:noinline
 func keepAlive([]byte) {}
 
-// Apart runs f on a temporary goroutine and waits for it to return. A panic in f is re-raised in the caller.
+// RunOnTemporaryStack runs f on a temporary goroutine and waits for it to return. A panic in f is re-raised in the
+// caller.
 //
 // A goroutine keeps the largest stack it ever needed: the runtime halves a stack only while three quarters of it are
-// unused. Use Apart for rare, stack-hungry work of goroutines that are numerous and mostly idle.
-func Apart(f func()) {
+// unused. Use RunOnTemporaryStack for rare, stack-hungry work of goroutines that are numerous and mostly idle.
+func RunOnTemporaryStack(f func()) {
 	var stackCall StackCall
 	stackCall.Set(f)
 	stackCall.Call()

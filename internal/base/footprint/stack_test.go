@@ -15,12 +15,13 @@ func TestStackCallDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// A panic in Apart reaches the caller with its stack trace, so that the caller can treat it as one resource's error.
-func TestApartPropagatesAPanic(t *testing.T) {
+// A panic in RunOnTemporaryStack reaches the caller with its stack trace, so that the caller can treat it as one
+// resource's error.
+func TestTemporaryStackPropagatesAPanic(t *testing.T) {
 	defer func() {
-		if p := fmt.Sprint(recover()); !strings.HasPrefix(p, "flaky\n") || !strings.Contains(p, "TestApartPropagatesAPanic.func") {
+		if p := fmt.Sprint(recover()); !strings.HasPrefix(p, "flaky\n") || !strings.Contains(p, "TestTemporaryStackPropagatesAPanic.func") {
 			t.Errorf("got %s", p)
 		}
 	}()
-	Apart(func() { panic("flaky") })
+	RunOnTemporaryStack(func() { panic("flaky") })
 }

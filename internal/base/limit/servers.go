@@ -63,7 +63,7 @@ type turnRequest struct {
 func (s *Servers) Await(ctx context.Context, server string, a Attempt) (*Turn, error) {
 	rank := min(bits.Len(uint(a.History.CountUnanswered())), lastRank)
 	s.mu.Lock()
-	g := s.findGate(gateKey{server, rank > 0, rank == 0 && a.Continuous})
+	g := s.ensureGate(gateKey{server, rank > 0, rank == 0 && a.Continuous})
 	t := &Turn{Attempt: a, window: g.window, onEnd: func(unanswered bool) { s.release(g, unanswered) }}
 	if g.findQueue() == nil && g.granted < g.window.Size() {
 		g.granted++
@@ -120,8 +120,8 @@ func beginWait(ctx context.Context) (end func()) {
 	}
 }
 
-// findGate returns the gate for key, which it creates if necessary. The caller holds s.mu.
-func (s *Servers) findGate(key gateKey) *gate {
+// ensureGate returns the gate for key, which it creates if necessary. The caller holds s.mu.
+func (s *Servers) ensureGate(key gateKey) *gate {
 	if g := s.gates[key]; g != nil {
 		return g
 	}

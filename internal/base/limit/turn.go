@@ -13,7 +13,7 @@ type Attempt struct {
 	// Timeout is the time limit of the attempt, which the caller enforces.
 	Timeout time.Duration
 	// History is that of the resource at the server, and is updated when the turn ends. It may be nil.
-	History *History
+	History *AttemptHistory
 	// Deferred lets all other attempts go first. It is for background work.
 	Deferred bool
 	// Continuous means that the resource has a request open nearly all the time, as a long poll does. Such attempts have
@@ -21,19 +21,19 @@ type Attempt struct {
 	Continuous bool
 }
 
-// History counts how often in a row one resource's attempts at a server have gone unanswered. A quick failure, such as
-// a refused connection, leaves the count as it is. The zero value is ready to use, and safe for concurrent use.
-type History struct{ unanswered atomic.Int32 }
+// AttemptHistory counts how often in a row one resource's attempts at a server have gone unanswered. A quick failure,
+// such as a refused connection, leaves the count as it is. The zero value is ready to use, and safe for concurrent use.
+type AttemptHistory struct{ unanswered atomic.Int32 }
 
 // CountUnanswered returns that count, in which concurrent attempts are one. h may be nil.
-func (h *History) CountUnanswered() int {
+func (h *AttemptHistory) CountUnanswered() int {
 	if h == nil {
 		return 0
 	}
 	return int(h.unanswered.Load())
 }
 
-func (h *History) setUnanswered(n int) {
+func (h *AttemptHistory) setUnanswered(n int) {
 	if h != nil {
 		h.unanswered.Store(int32(n))
 	}

@@ -68,8 +68,8 @@ func NewWindow(initial, maximum int, onReview func(probe bool)) *Window {
 	return &Window{initial: size, maximum: most, size: size, ceiling: most, silentSince: time.Now(), onReview: onReview}
 }
 
-// NewRetryWindow is NewWindow for the resources whose last attempt at the server went unanswered; see History. In a
-// window of their own they delay only each other. It begins as after a timeout.
+// NewRetryWindow is NewWindow for the resources whose last attempt at the server went unanswered; see AttemptHistory.
+// In a window of their own they delay only each other. It begins as after a timeout.
 func NewRetryWindow(maximum int, onReview func(probe bool)) *Window {
 	return &Window{initial: minSize, maximum: float64(maximum), size: minSize, silentSince: time.Now(), onReview: onReview}
 }
@@ -83,7 +83,7 @@ func (w *Window) Size() int {
 
 // Track begins the Turn of an attempt that the owner has admitted. Its timeout is the Timeout of ctx. Without one,
 // Track returns nil.
-func (w *Window) Track(ctx context.Context, h *History) *Turn {
+func (w *Window) Track(ctx context.Context, h *AttemptHistory) *Turn {
 	timeout := findTimeout(ctx)
 	if timeout == nil {
 		return nil

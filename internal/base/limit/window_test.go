@@ -155,7 +155,7 @@ func retryUntilServed(t *testing.T, rate, nodes int, stall time.Duration) {
 		s := &Servers{}
 		for range each {
 			all.Go(func() {
-				for h := new(History); try(ctx, s, "server", Attempt{History: h}, f.serve) != nil && ctx.Err() == nil; {
+				for h := new(AttemptHistory); try(ctx, s, "server", Attempt{History: h}, f.serve) != nil && ctx.Err() == nil; {
 					time.Sleep(time.Second)
 				}
 			})
@@ -239,7 +239,7 @@ func TestServerThatHangsForSome(t *testing.T) {
 func keepTrying(ctx context.Context, s *Servers, n int, a Attempt, serve func(context.Context) error) {
 	for range n {
 		go func(a Attempt) {
-			for a.History = new(History); ctx.Err() == nil; {
+			for a.History = new(AttemptHistory); ctx.Err() == nil; {
 				if try(ctx, s, "server", a, serve) != nil {
 					_ = times.Sleep(ctx, time.Second)
 				}
@@ -296,7 +296,7 @@ func TestContinuousAttemptsDoNotWait(t *testing.T) {
 // Resources that keep hanging delay neither the others, nor for long one that has had a single timeout.
 func TestRetriesDelayOnlyEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, f, once := &Servers{}, &fakeServer{latency: 10 * time.Millisecond}, &History{}
+		s, f, once := &Servers{}, &fakeServer{latency: 10 * time.Millisecond}, &AttemptHistory{}
 		keepTrying(t.Context(), s, 1000, Attempt{}, hang)
 		time.Sleep(10 * timeout)
 		if results, took := tryAll(t, initialSize, Attempt{}, f.serve, s); results[nil] != initialSize || took != f.latency {
@@ -429,7 +429,7 @@ func TestRetriesTakeTurns(t *testing.T) {
 		s, began := &Servers{}, make(chan int, n)
 		var all sync.WaitGroup
 		for i := range n {
-			h := new(History)
+			h := new(AttemptHistory)
 			h.setUnanswered(1)
 			all.Go(func() {
 				_ = try(t.Context(), s, "server", Attempt{History: h}, func(ctx context.Context) error { began <- i; return hang(ctx) })

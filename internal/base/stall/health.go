@@ -60,18 +60,18 @@ type Assessment struct {
 	FailingFor time.Duration
 }
 
-// TrackHealth returns a new Health, by which the node judges the run from now on. g may be nil.
-func (g *Guard) TrackHealth() *Health {
+// TrackHealth returns a new Health, by which the node judges the run from now on. hooks may be nil.
+func (hooks *Hooks) TrackHealth() *Health {
 	h := &Health{since: time.Now()}
-	if g != nil {
-		g.health.Store(h)
+	if hooks != nil {
+		hooks.health.Store(h)
 	}
 	return h
 }
 
 // AssessHealth returns the state of the run's Health. isTracked is false if the run has none.
-func (g *Guard) AssessHealth() (a Assessment, isTracked bool) {
-	h := g.health.Load()
+func (hooks *Hooks) AssessHealth() (a Assessment, isTracked bool) {
+	h := hooks.health.Load()
 	if h == nil {
 		return a, false
 	}

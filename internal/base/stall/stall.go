@@ -6,10 +6,10 @@
 //
 // A user's handler counts no attempts, so the node judges it by its reports, through a Health.
 //
-// A run with buffered messages can refuse a trial, and any other optional move, through its Guard. At a planned
-// stop, the Guard gives it time to deliver them, or passes them on to the next run.
+// A run with buffered messages can refuse a trial, and any other optional move, through its Hooks. At a planned
+// stop, the Hooks give it time to deliver them, or pass them on to the next run.
 //
-// In turn, the node tells a run of an operator's retry: by Error.Retry or, if it starts a new run, by the Guard.
+// In turn, the node tells a run of an operator's retry: by Error.Retry or, if it starts a new run, by the Hooks.
 package stall
 
 import (
@@ -25,7 +25,7 @@ const TrialAfter = 15 * time.Second
 type Error struct {
 	Err        error
 	Unanswered Streak
-	// Pinned means that a move would now have to wait for requests. Buffered messages are protected by a Guard.
+	// Pinned means that a move would now have to wait for requests. Buffered messages are protected by the run's Hooks.
 	Pinned bool
 	// Retry, if set, ends the run's backoff without blocking. The node calls it in place of a restart, which would lose
 	// the run's buffer.

@@ -17,14 +17,14 @@ type Stop struct {
 func (s Stop) MayFlush() bool { return !s.KeepsBuffer && time.Now().Before(s.FlushUntil) }
 
 // SetStop sets the terms of the run's stop. The node calls it before it cancels the run.
-func (g *Guard) SetStop(s Stop) { g.stop.Store(&s) }
+func (hooks *Hooks) SetStop(s Stop) { hooks.stop.Store(&s) }
 
-// FindStop returns the terms of the run's stop. g may be nil.
-func (g *Guard) FindStop() Stop {
-	if g == nil || g.stop.Load() == nil {
+// FindStop returns the terms of the run's stop. hooks may be nil.
+func (hooks *Hooks) FindStop() Stop {
+	if hooks == nil || hooks.stop.Load() == nil {
 		return Stop{}
 	}
-	return *g.stop.Load()
+	return *hooks.stop.Load()
 }
 
 // Leftover has the undelivered messages of a run, on their way to the next one.
@@ -34,15 +34,15 @@ type Leftover struct {
 	Discard  func() // accounts for their loss if no run takes them; it must not block
 }
 
-// PutLeftover stores l, which may be nil, for TakeLeftover.
-func (g *Guard) PutLeftover(l *Leftover) { g.leftover.Store(l) }
+// PutLeftover stores left, which may be nil, for TakeLeftover.
+func (hooks *Hooks) PutLeftover(left *Leftover) { hooks.leftover.Store(left) }
 
 // TakeLeftover removes and returns the stored Leftover, or nil.
-func (g *Guard) TakeLeftover() *Leftover { return g.leftover.Swap(nil) }
+func (hooks *Hooks) TakeLeftover() *Leftover { return hooks.leftover.Swap(nil) }
 
 // AddLost counts n messages that a stop has discarded. The node passes the count to its next run of the resource, which
 // shows the loss.
-func (g *Guard) AddLost(n int) { g.lost.Add(int64(n)) }
+func (hooks *Hooks) AddLost(n int) { hooks.lost.Add(int64(n)) }
 
 // TakeLost returns the count of AddLost, and resets it.
-func (g *Guard) TakeLost() int { return int(g.lost.Swap(0)) }
+func (hooks *Hooks) TakeLost() int { return int(hooks.lost.Swap(0)) }

@@ -86,9 +86,9 @@ type timeline struct {
 
 	claims            scan.Memo[cluster.ClaimValue]
 	control, statuses listing
-	relisting         bool    // the records being folded come from a listing: their times and order are unknown
-	alarm             *entry  // the latest
-	outage            *outage // the latest, until its aftermath is over
+	relisting         bool        // the records being folded come from a listing: their times and order are unknown
+	alarm             *entry      // the latest
+	outage            *etcdOutage // the latest, until its aftermath is over
 	changeLog
 }
 

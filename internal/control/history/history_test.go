@@ -139,12 +139,12 @@ func (r *rig) beginKill(id string, reporter int) {
 	n := r.nodes[id]
 	n.client.Cut(true)
 	record, _ := r.memory.Get(cluster.NodePath(id))
-	g := cluster.Guarded{Term: record.Lease.Term(), Live: []cluster.Span{{First: 0, Last: 9}}}
+	report := cluster.LeaseReport{Term: record.Lease.Term(), Live: []cluster.Span{{First: 0, Last: 9}}}
 	if reporter == fromItsSupervisor {
-		g.Node = id
+		report.Node = id
 	}
 	if reporter != unreported {
-		if err := cluster.EndTerm(r.t.Context(), r.memory.Client("supervisor"), g, "it was killed", 0); err != nil {
+		if err := cluster.EndTerm(r.t.Context(), r.memory.Client("supervisor"), report, "it was killed", 0); err != nil {
 			r.t.Error(err)
 		}
 	}

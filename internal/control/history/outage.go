@@ -9,9 +9,9 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// outage is a period in which this node had no contact with etcd, and its aftermath. Nodes that stop their resources
-// and rejoin because of the outage belong to its entry: none of them has died.
-type outage struct {
+// etcdOutage is a period in which this node had no contact with etcd, and its aftermath. Nodes that stop their
+// resources and rejoin because of the outage belong to its entry: none of them has died.
+type etcdOutage struct {
 	*entry
 	observer string
 	terms    map[string]cluster.TermID // each node's term when the outage began
@@ -60,7 +60,7 @@ func (tl *timeline) recordAlarm(name string) {
 // beginOutage begins the entry of an outage.
 func (tl *timeline) beginOutage(stale *cluster.Stale) {
 	tl.closeOutage()
-	o := &outage{observer: stale.Node, terms: map[string]cluster.TermID{}, down: map[string]bool{}}
+	o := &etcdOutage{observer: stale.Node, terms: map[string]cluster.TermID{}, down: map[string]bool{}}
 	o.entry = tl.beginLocalEntry(cause{what: Outage, why: fmt.Sprintf("node %s has no contact with etcd", stale.Node)})
 	o.at = stale.Since
 	for id, n := range tl.nodes {
@@ -80,7 +80,7 @@ func (tl *timeline) endOutage() {
 }
 
 // explains reports whether a node's term has ended because of the outage.
-func (o *outage) explains(was node, note *cluster.Over, now time.Time) bool {
+func (o *etcdOutage) explains(was node, note *cluster.Over, now time.Time) bool {
 	switch {
 	case o == nil || o.terms[was.ID] != was.Term:
 		return false
@@ -97,7 +97,7 @@ func (tl *timeline) absorbEnd(id string) {
 }
 
 // absorbJoin reports whether a joining node is only returning from the outage, and if so marks it as returned.
-func (o *outage) absorbJoin(id string) bool {
+func (o *etcdOutage) absorbJoin(id string) bool {
 	if o == nil || !o.down[id] {
 		return false
 	}

@@ -23,7 +23,7 @@ type Events struct {
 	log           *slog.Logger
 	ConfiguredTTL time.Duration // the configured TTL; set it before the first event
 	// Outage, if set, logs outages of etcd in place of the events that they cause.
-	Outage *Outage
+	Outage *OutageLogger
 	// OutageErrors are the errors that every runner may return in an outage. They are logged at level info.
 	OutageErrors []error
 
@@ -186,8 +186,9 @@ func eventAttrs(e cluster.Event) []slog.Attr {
 // OutageAfter is how long etcd must not have answered for a failure to count as an outage.
 const OutageAfter = 2 * time.Second
 
-// Outage logs one line when etcd becomes unreachable, and one when it is back. Its methods may be called concurrently.
-type Outage struct {
+// OutageLogger logs one line when etcd becomes unreachable, and one when it is back. Its methods may be called
+// concurrently.
+type OutageLogger struct {
 	log      *slog.Logger
 	shortage *Shortage
 
@@ -196,14 +197,14 @@ type Outage struct {
 	active   bool
 }
 
-// NewOutage returns an Outage that writes to log, which must not block.
-func NewOutage(log *slog.Logger, shortage *Shortage) *Outage {
-	return &Outage{log: log, shortage: shortage, answered: time.Now()}
+// NewOutageLogger returns an OutageLogger that writes to log, which must not block.
+func NewOutageLogger(log *slog.Logger, shortage *Shortage) *OutageLogger {
+	return &OutageLogger{log: log, shortage: shortage, answered: time.Now()}
 }
 
 // RecordFailure begins an outage, unless etcd has recently responded to another request, or the node may have been
 // too busy to read the response.
-func (o *Outage) RecordFailure(err error) {
+func (o *OutageLogger) RecordFailure(err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if !o.active && time.Since(o.answered) >= OutageAfter && !o.shortage.ExplainDelay() {
@@ -213,7 +214,7 @@ func (o *Outage) RecordFailure(err error) {
 }
 
 // RecordAnswer ends an outage.
-func (o *Outage) RecordAnswer() {
+func (o *OutageLogger) RecordAnswer() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.active {
@@ -223,14 +224,14 @@ func (o *Outage) RecordAnswer() {
 }
 
 // Active reports whether an outage was logged and has not ended.
-func (o *Outage) Active() bool {
+func (o *OutageLogger) Active() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.active
 }
 
 // Silent reports whether etcd has not answered for OutageAfter, whether or not a failure was recorded yet.
-func (o *Outage) Silent() bool {
+func (o *OutageLogger) Silent() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return time.Since(o.answered) >= OutageAfter

@@ -41,7 +41,7 @@ func TestOverloadIsNotBlamedOnEtcd(t *testing.T) {
 		shortage, log := newOverloadedNode(OutageAfter)
 		events := NewEvents(shortage.log)
 		defer events.Close()
-		events.Outage = NewOutage(shortage.log, shortage)
+		events.Outage = NewOutageLogger(shortage.log, shortage)
 		time.Sleep(OutageAfter)
 		events.Outage.RecordFailure(context.DeadlineExceeded)
 		events.Observe(cluster.Event{Type: cluster.ViewStale, Err: errors.New("check etcd")})

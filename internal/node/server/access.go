@@ -79,8 +79,10 @@ func refresh[T any](r *certs.Reloader[T], log *slog.Logger) T {
 // Secure reports whether the port uses TLS.
 func (a *Access) Secure() bool { return a != nil && a.certs != nil }
 
-// Asks reports whether authentication is configured, by an access file or a client CA.
-func (a *Access) Asks() bool { return a != nil && (a.accessFile != nil || a.ClientCAFile != "") }
+// RequiresAuthentication reports whether authentication is configured, by an access file or a client CA.
+func (a *Access) RequiresAuthentication() bool {
+	return a != nil && (a.accessFile != nil || a.ClientCAFile != "")
+}
 
 // The values of cluster.Node.Access.
 const (
@@ -96,7 +98,7 @@ func (a *Access) Describe(n *cluster.Node) {
 	}
 	n.Identified = a != nil && (a.ClientCAFile != "" || a.nodeToken() != "")
 	switch {
-	case a.Asks():
+	case a.RequiresAuthentication():
 		n.Access = accessRestricted
 	case a != nil && a.ReadOnly:
 		n.Access = accessReadOnly
@@ -130,7 +132,7 @@ func (a *Access) nodeToken() string {
 
 // Warnings returns security warnings for a port that listens on the address at.
 func (a *Access) Warnings(at net.Addr) (all []string) {
-	if !a.Asks() {
+	if !a.RequiresAuthentication() {
 		return nil
 	}
 	if err := a.accessFile.current().err; err != nil {
@@ -165,7 +167,7 @@ var (
 // authenticate identifies the sender of r. A token takes precedence over a certificate, which clients often send
 // automatically.
 func (a *Access) authenticate(r *http.Request) (principal, error) {
-	if !a.Asks() {
+	if !a.RequiresAuthentication() {
 		if !isLocal(r) && (a == nil || !a.Delegated) {
 			return principal{name: anonymousName}, errNotLocal
 		}

@@ -34,10 +34,10 @@ func (s *server) withAuthorization(route route) http.HandlerFunc {
 			s.refuse(w, r, err)
 			return
 		}
-		if s.Access.Asks() {
+		if s.Access.RequiresAuthentication() {
 			w.Header().Set(clientHeader, url.PathEscape(client.name))
 		}
-		if route.method == http.MethodGet && s.Access.Asks() {
+		if route.method == http.MethodGet && s.Access.RequiresAuthentication() {
 			s.serveUntilRevoked(route, client, w, r)
 		} else {
 			route.serve(w, r) // a write is short, and cancelling it would leave its outcome unknown
@@ -70,7 +70,7 @@ func (s *server) serveUntilRevoked(route route, client principal, w http.Respons
 // in.
 func (s *server) refuse(w http.ResponseWriter, r *http.Request, err error) {
 	status, _ := StatusOf(err)
-	offersSignIn := r.URL.Path == "/" && acceptsHTML(r) && s.Access.Asks() && s.Access.accessFile != nil
+	offersSignIn := r.URL.Path == "/" && acceptsHTML(r) && s.Access.RequiresAuthentication() && s.Access.accessFile != nil
 	if offersSignIn && r.URL.Query().Has(signInParam) {
 		status = http.StatusUnauthorized // after a 403, the browser would keep sending the token that can't read
 	}
@@ -121,7 +121,7 @@ func (s *server) authorize(route route, r *http.Request) (principal, error) {
 func (s *server) seesSpecs(r *http.Request) (sees, mayPut bool) {
 	client, err := s.Access.authenticate(r)
 	mayPut = client.permissions&permPut != 0
-	return mayPut || err == nil && !s.Access.Asks(), mayPut
+	return mayPut || err == nil && !s.Access.RequiresAuthentication(), mayPut
 }
 
 // controlFor returns the client that makes the reports for the sender of r.

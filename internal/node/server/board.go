@@ -220,7 +220,7 @@ const signInParam = "sign-in"
 func (s *server) serveWebPage(w http.ResponseWriter, r *http.Request) {
 	client, _ := s.Access.authenticate(r) // the request is already authorized
 	if r.URL.Query().Has(signInParam) {
-		if client.name == anonymousName && s.Access.Asks() {
+		if client.name == anonymousName && s.Access.RequiresAuthentication() {
 			s.refuse(w, r, httpError{http.StatusUnauthorized, errNoCredentials.Error()})
 			return
 		}
@@ -233,7 +233,7 @@ func (s *server) serveWebPage(w http.ResponseWriter, r *http.Request) {
 		client.permissions &= permRead
 	}
 	v := page.View{
-		Node: s.Node, Environment: s.Environment, May: client.permissions.String(), Known: client.name != anonymousName || !s.Access.Asks(), Dev: s.Dev,
+		Node: s.Node, Environment: s.Environment, May: client.permissions.String(), Known: client.name != anonymousName || !s.Access.RequiresAuthentication(), Dev: s.Dev,
 		StateWords: strings.Join(control.StateWords(), " "), MayTail: mayTail, Alarm: s.Control.Alarm(),
 	}
 	if client.name != anonymousName {

@@ -40,7 +40,7 @@ func newPublishNode(t *testing.T, flags ...string) (*publishNode, *etcdtest.Serv
 		Cluster: newNode().cluster(), Node: "a", Metrics: http.NotFoundHandler(),
 		Control: newNode().control(control.Config{Publish: eventlog.NewPublisher(store).Publish}),
 		ReadTopic: func(ctx context.Context, topic string, after *events.Position, most int) (eventlog.Excerpt, error) {
-			return eventlog.Look(ctx, store, topic, after, most)
+			return eventlog.ReadTopic(ctx, store, topic, after, most)
 		},
 	})
 	server := httptest.NewServer(handler)

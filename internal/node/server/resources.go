@@ -37,7 +37,7 @@ func (s *server) getCluster(r *http.Request) (any, error) {
 	info.Nodes = append([]cluster.NodeInfo{}, info.Nodes...)
 	info.Examples = append([]cluster.PendingInfo{}, info.Examples...)
 	for i := range info.Examples {
-		info.Examples[i].Hindered(s.storeError())
+		info.Examples[i].SetWriteError(s.storeError())
 	}
 	info.Malformed = append([]cluster.MalformedInfo{}, info.Malformed...)
 	if info.Pending == nil {

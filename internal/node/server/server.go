@@ -34,7 +34,7 @@ import (
 type Options struct {
 	Cluster Cluster
 	Control *control.Client
-	// ReadTopic reads the events of a topic: eventlog.Look on the node's store.
+	// ReadTopic reads the events of a topic: eventlog.ReadTopic on the node's store.
 	ReadTopic func(ctx context.Context, topic string, after *events.Position, most int) (eventlog.Excerpt, error)
 	// ExtraRoutes lists additional routes.
 	ExtraRoutes []Route

@@ -63,7 +63,7 @@ func (s *server) checkTail(r *http.Request) (cluster.Key, error) {
 // hidesMessages reports whether the node is read-only and has no authentication. Its clients are meant to be mere
 // readers, so they may not tail messages.
 func (s *server) hidesMessages() bool {
-	return s.Access != nil && s.Access.ReadOnly && !s.Access.Asks()
+	return s.Access != nil && s.Access.ReadOnly && !s.Access.RequiresAuthentication()
 }
 
 // checkHasMessages returns a 422 error unless resources of the kind of key have messages to tail.

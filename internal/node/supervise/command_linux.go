@@ -64,13 +64,13 @@ func NewCommands(grace time.Duration, log *slog.Logger) (_ *Commands, err error)
 	return c, err
 }
 
-// WrapLeaseReporter returns a cluster.Config.Guard that passes each trust deadline to the kernel's kill timer, and then
-// calls next. Every lease under which a command runs must report to such a callback.
-func (c *Commands) WrapLeaseReporter(next func(cluster.Guarded)) func(cluster.Guarded) {
+// WrapLeaseReporter returns a cluster.Config.ReportLeases that passes each trust deadline to the kernel's kill timer,
+// and then calls next. Every lease under which a command runs must report to such a callback.
+func (c *Commands) WrapLeaseReporter(next func(cluster.LeaseReport)) func(cluster.LeaseReport) {
 	setDeadline := c.timer.addDeadline()
-	return func(g cluster.Guarded) {
-		setDeadline(g.Deadline)
-		next(g)
+	return func(report cluster.LeaseReport) {
+		setDeadline(report.Deadline)
+		next(report)
 	}
 }
 

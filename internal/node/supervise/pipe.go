@@ -20,7 +20,7 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// reportLine is the JSON encoding of a cluster.Guarded on the pipe from worker to supervisor.
+// reportLine is the JSON encoding of a cluster.LeaseReport on the pipe from worker to supervisor.
 type reportLine struct {
 	Of       int             `json:"of,omitempty"` // channel number: which of the worker's nodes
 	Term     cluster.TermID  `json:"term"`
@@ -57,8 +57,8 @@ func (p *Pipe) NewChannel() *Pipe { return &Pipe{p.conn, int(p.lastChannel.Add(1
 // Report sends a node's leases and trust deadline to the supervisor. It never blocks, and drops the report if the pipe
 // is full. That happens only if the supervisor has been stopped for minutes, and the next renewal sends a complete
 // report again. A line is shorter than PIPE_BUF, so it is written atomically.
-func (p *Pipe) Report(g cluster.Guarded) {
-	line, _ := json.Marshal(reportLine{p.channel, g.Term, g.Named, g.Live, g.Deadline, g.Renewed, g.Node})
+func (p *Pipe) Report(report cluster.LeaseReport) {
+	line, _ := json.Marshal(reportLine{p.channel, report.Term, report.Named, report.Live, report.Deadline, report.Renewed, report.Node})
 	line = append(line, '\n')
 	_ = p.conn.Write(func(fd uintptr) bool {
 		_, _ = syscall.Write(int(fd), line)
@@ -113,7 +113,7 @@ type reportReader struct {
 
 // nodeState is the worker's latest report about one of its nodes.
 type nodeState struct {
-	cluster.Guarded
+	cluster.LeaseReport
 	etcdConfig     []byte // the chunks received so far
 	configComplete bool   // all chunks have been received
 }
@@ -178,7 +178,7 @@ func (r *reportReader) handleLine(line []byte) {
 		node.etcdConfig, node.configComplete = append(node.etcdConfig, chunk.Config...), !chunk.More
 		return
 	}
-	node.Guarded = cluster.Guarded{Term: g.Term, Named: g.Named, Live: g.Live, Deadline: g.Deadline, Renewed: g.Renewed, Node: g.Node}
+	node.LeaseReport = cluster.LeaseReport{Term: g.Term, Named: g.Named, Live: g.Live, Deadline: g.Deadline, Renewed: g.Renewed, Node: g.Node}
 }
 
 // EtcdConfig is the serializable part of a lease.Config. A worker sends it to its supervisor, which then connects to
@@ -193,9 +193,9 @@ type EtcdConfig struct {
 	Roots, Chain, Secret []byte
 }
 
-// NewLeaseReporter sends cfg to the supervisor on a new channel, and returns a cluster.Config.Guard that reports on
-// that channel. roots is passed to NewEtcdConfig.
-func (p *Pipe) NewLeaseReporter(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
+// NewLeaseReporter sends cfg to the supervisor on a new channel, and returns a cluster.Config.ReportLeases that reports
+// on that channel. roots is passed to NewEtcdConfig.
+func (p *Pipe) NewLeaseReporter(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.LeaseReport) {
 	channel := p.NewChannel()
 	reach, err := NewEtcdConfig(cfg, roots)
 	if err == nil {

@@ -33,20 +33,20 @@ func openReportPipe(t *testing.T) (*reportReader, *Pipe) {
 }
 
 // lastReport returns the worker's latest report about its only node.
-func lastReport(r *reportReader) cluster.Guarded {
+func lastReport(r *reportReader) cluster.LeaseReport {
 	if g := r.readLatest()[0]; g != nil {
-		return g.Guarded
+		return g.LeaseReport
 	}
-	return cluster.Guarded{}
+	return cluster.LeaseReport{}
 }
 
 func TestReportPipe(t *testing.T) {
 	reader, writer := openReportPipe(t)
-	if got := lastReport(reader); !reflect.DeepEqual(got, cluster.Guarded{}) {
+	if got := lastReport(reader); !reflect.DeepEqual(got, cluster.LeaseReport{}) {
 		t.Errorf("before anything was said: %+v", got)
 	}
-	want := cluster.Guarded{Term: 1<<47 - 1, Named: 9, Live: []cluster.Span{{First: 0, Last: 3}, {First: 8, Last: 8}}, Deadline: 1<<62 + 1}
-	writer.Report(cluster.Guarded{Term: 1, Named: 1, Deadline: 1})
+	want := cluster.LeaseReport{Term: 1<<47 - 1, Named: 9, Live: []cluster.Span{{First: 0, Last: 3}, {First: 8, Last: 8}}, Deadline: 1<<62 + 1}
+	writer.Report(cluster.LeaseReport{Term: 1, Named: 1, Deadline: 1})
 	writer.Report(want)
 	for range 2 {
 		if got := lastReport(reader); !reflect.DeepEqual(got, want) {
@@ -59,11 +59,11 @@ func TestReportPipe(t *testing.T) {
 func TestEtcdConfigIsSentOverThePipe(t *testing.T) {
 	reader, writer := openReportPipe(t)
 	want := EtcdConfig{Endpoints: []string{"https://etcd:2379"}, Password: "secret", Roots: bytes.Repeat([]byte("root"), 5000)}
-	writer.Report(cluster.Guarded{Term: 7, Named: 1, Deadline: 1})
+	writer.Report(cluster.LeaseReport{Term: 7, Named: 1, Deadline: 1})
 	results := make(chan error, 1)
 	go func() { results <- writer.NewChannel().SendConfig(want) }()
 	for n := 0; len(results) == 0; n++ {
-		writer.Report(cluster.Guarded{Term: 7, Named: n, Deadline: 1})
+		writer.Report(cluster.LeaseReport{Term: 7, Named: n, Deadline: 1})
 		reader.readLatest()
 	}
 	if err := <-results; err != nil {
@@ -83,12 +83,12 @@ func TestEtcdConfigIsSentOverThePipe(t *testing.T) {
 func TestUnreadReportPipeDoesNotBlock(t *testing.T) {
 	reader, writer := openReportPipe(t)
 	for n := range 10_000 { // five times the pipe's capacity
-		writer.Report(cluster.Guarded{Term: 7, Named: n, Deadline: 1})
+		writer.Report(cluster.LeaseReport{Term: 7, Named: n, Deadline: 1})
 	}
 	if got := lastReport(reader); got.Term != 7 || got.Named < 500 {
 		t.Errorf("from the reports that fitted into the pipe, the supervisor read %+v", got)
 	}
-	writer.Report(cluster.Guarded{Term: 7, Named: 10_000, Deadline: 2})
+	writer.Report(cluster.LeaseReport{Term: 7, Named: 10_000, Deadline: 2})
 	if got := lastReport(reader); got.Named != 10_000 || got.Deadline != 2 {
 		t.Errorf("after there was room again, the supervisor understood %+v", got)
 	}

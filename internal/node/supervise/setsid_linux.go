@@ -37,7 +37,7 @@ func (c *Commands) reapChild() (pid int, status syscall.WaitStatus, err error) {
 		maySucceed := c.reaper.children[next] == nil && leadsSession(next) // a successor may be reported before its parent
 		for cmd := range c.live {
 			if next == cmd.Group() || maySucceed {
-				cmd.findSuccessor()
+				cmd.detectSuccessor()
 			}
 		}
 		pid, status, err = waitChild(next, syscall.WNOHANG|syscall.WUNTRACED)
@@ -66,9 +66,9 @@ func (c *Commands) findSucceeded(pid int) *Command {
 	return nil
 }
 
-// findSuccessor sets cmd.successor if the command's first process is a setsid that has exited and is not reaped yet.
+// detectSuccessor sets cmd.successor if the command's first process is a setsid that has exited and is not reaped yet.
 // The successor is the newest orphan that leads a session or is about to, and that belongs to no other command.
-func (cmd *Command) findSuccessor() {
+func (cmd *Command) detectSuccessor() {
 	c := cmd.commands
 	if cmd.successor != nil || c.reaper.children[cmd.Group()] != cmd.leader ||
 		peekChild(unix.P_PID, cmd.Group(), unix.WEXITED) == 0 || readProcess(cmd.Group()).name != setsidName {

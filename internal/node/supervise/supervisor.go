@@ -346,7 +346,7 @@ func (s *supervisor) endTerm(n int, g *nodeState, code int, exitedAt time.Time) 
 		how = "its worker was crashed by a goroutine of " + s.cause.Key.String()
 		s.recordCrash(store, g.Term, *s.cause)
 	}
-	if err := cluster.EndTerm(ctx, store, g.Guarded, how, s.sinceLastRun(g, exitedAt)); err != nil {
+	if err := cluster.EndTerm(ctx, store, g.LeaseReport, how, s.sinceLastRun(g, exitedAt)); err != nil {
 		s.Log.Error("revoke leases; those left expire with their TTL", "leases", len(ids), "err", err)
 		return
 	}

@@ -38,7 +38,7 @@ func TestALogThatHangsDelaysNoKill(t *testing.T) {
 		_ = sleep.Wait() // the test expects the process to be killed
 	}()
 	reportPipe, worker := openReportPipe(t)
-	worker.Report(cluster.Guarded{Term: 1, Named: 1, Live: []cluster.Span{{}}, Deadline: 1})
+	worker.Report(cluster.LeaseReport{Term: 1, Named: 1, Live: []cluster.Span{{}}, Deadline: 1})
 	s := &supervisor{
 		Log: slog.New(hungLog{slog.DiscardHandler, dead}), Store: clustertest.NewMemory(1).Client("a"),
 		clock: lease.Boottime, reportPipe: reportPipe, worker: &Child{PID: sleep.Process.Pid, handle: sleep.Process},

@@ -19,31 +19,31 @@ import (
 // generations is how many values of one secret are remembered. A server may quote a value that has just been replaced.
 const generations = 3
 
-// history holds the latest values of secrets that change, oldest first. The zero value is empty.
-type history[K comparable] struct {
+// recentValues holds the latest values of secrets that change, oldest first. The zero value is empty.
+type recentValues[K comparable] struct {
 	mu      sync.Mutex
 	values  map[K][][]string
 	changes atomic.Int64 // of values
 }
 
 // add records values as the latest generation of key, unless they are that already.
-func (h *history[K]) add(key K, values ...string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	known := h.values[key]
+func (r *recentValues[K]) add(key K, values ...string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	known := r.values[key]
 	if len(values) == 0 || len(known) > 0 && slices.Equal(known[len(known)-1], values) {
 		return
 	}
-	if h.values == nil {
-		h.values = map[K][][]string{}
+	if r.values == nil {
+		r.values = map[K][][]string{}
 	}
-	h.values[key] = append(slices.Clone(known[max(0, len(known)+1-generations):]), slices.Clone(values))
-	h.changes.Add(1)
+	r.values[key] = append(slices.Clone(known[max(0, len(known)+1-generations):]), slices.Clone(values))
+	r.changes.Add(1)
 }
 
 // referenced holds what this process has read from variables and files. Hide therefore reads no file, and can't be used
 // to test guesses of a variable that no spec may read.
-var referenced history[mask.Reference]
+var referenced recentValues[mask.Reference]
 
 // RecordRead records the value that was read for a reference.
 func RecordRead(from mask.Reference, value string) { referenced.add(from, value) }
@@ -59,7 +59,7 @@ type Set struct {
 	credentials *string // the result of HashCredentials; nil before
 
 	last   atomic.Pointer[hiddenText] // a failing resource shows and logs one error several times in each attempt
-	issued history[any]
+	issued recentValues[any]
 }
 
 // hiddenText is a result of Hide.

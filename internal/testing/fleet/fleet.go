@@ -394,7 +394,7 @@ func addressIfWorkerOf(value []byte, supervisor int) (address string, ok bool) {
 	if json.Unmarshal(value, &node) != nil {
 		return "", false
 	}
-	if slices.Contains(childrenOf(supervisor), node.Life.PID) {
+	if slices.Contains(childrenOf(supervisor), node.Process.PID) {
 		return node.Address, true
 	}
 	return "", false

@@ -1,4 +1,4 @@
-// Package statetest provides a state.Book on a real etcd for the tests of resources.
+// Package statetest provides a state.Batcher on a real etcd for the tests of resources.
 package statetest
 
 import (
@@ -11,8 +11,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Open opens a store and runs a state.Book on it until the test ends.
-func Open(t testing.TB, c lease.Config) (*lease.Store, *state.Book) {
+// Open opens a store and runs a state.Batcher on it until the test ends.
+func Open(t testing.TB, c lease.Config) (*lease.Store, *state.Batcher) {
 	t.Helper()
 	store, err := lease.Open(c)
 	if err != nil {
@@ -22,18 +22,18 @@ func Open(t testing.TB, c lease.Config) (*lease.Store, *state.Book) {
 	return store, Run(t, store)
 }
 
-// Run runs a state.Book on a store, such as state.EmptyStore, until the test ends.
-func Run(t testing.TB, store state.Store) *state.Book {
-	book := state.New(store, state.Options{})
+// Run runs a state.Batcher on a store, such as state.EmptyStore, until the test ends.
+func Run(t testing.TB, store state.Store) *state.Batcher {
+	batcher := state.New(store, state.Options{})
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
-		if err := book.Run(ctx); err != nil {
+		if err := batcher.Run(ctx); err != nil {
 			t.Error(err)
 		}
 	})
 	t.Cleanup(func() { cancel(); running.Wait() })
-	return book
+	return batcher
 }
 
 // Put writes alternating keys and values in one commit, and returns its revision. An empty value deletes the key.

@@ -238,9 +238,9 @@ type Network struct {
 func (n *Network) Check() error {
 	var wrong []error
 	for i, port := range n.Ports {
-		wrong = append(wrong, specs.WrongIf(port < 1 || port > 65535, fmt.Sprintf("network.ports[%d]", i), "is out of range; it must be from 1 to 65535"))
+		wrong = append(wrong, specs.InvalidIf(port < 1 || port > 65535, fmt.Sprintf("network.ports[%d]", i), "is out of range; it must be from 1 to 65535"))
 	}
-	return errors.Join(append(wrong, n.checkProxy(), specs.WrongIf(n.Proxy != "" && len(n.AllowCIDRs)+len(n.DenyCIDRs) > 0, "network.proxy",
+	return errors.Join(append(wrong, n.checkProxy(), specs.InvalidIf(n.Proxy != "" && len(n.AllowCIDRs)+len(n.DenyCIDRs) > 0, "network.proxy",
 		"is given with allow_cidrs or deny_cidrs, which cannot be enforced because the proxy resolves names itself; remove one of them"))...)
 }
 
@@ -254,9 +254,9 @@ func (n *Network) checkProxy() error {
 	_, hasPassword := u.User.Password()
 	switch {
 	case hasPassword:
-		return specs.Wrong("network.proxy", `contains a password, which logs would show; put it into proxy_password, such as {"from_env": "NAME"}`)
+		return specs.Invalid("network.proxy", `contains a password, which logs would show; put it into proxy_password, such as {"from_env": "NAME"}`)
 	case (u.User == nil) != (isLiteral && password == ""):
-		return specs.Wrong("network.proxy_password", "requires a user in proxy, as in http://user@host:port; give both or neither")
+		return specs.Invalid("network.proxy_password", "requires a user in proxy, as in http://user@host:port; give both or neither")
 	case n.Proxy == "":
 		return nil
 	}
@@ -268,12 +268,12 @@ func (n *Network) checkProxy() error {
 // Network allows every port.
 func (n *Network) CheckURL(field, raw string) error {
 	urlErr := httpx.CheckURL(field, raw, "https", "http")
-	if n == nil || urlErr != nil && !cluster.IsOverlooked(urlErr) {
+	if n == nil || urlErr != nil && !cluster.IsTolerated(urlErr) {
 		return urlErr
 	}
 	u, err := url.Parse(raw)
 	if err != nil {
-		return specs.Wrong(field, "is malformed")
+		return specs.Invalid(field, "is malformed")
 	}
 	return errors.Join(n.CheckPort(field, httpx.Port(u)), urlErr)
 }
@@ -281,7 +281,7 @@ func (n *Network) CheckURL(field, raw string) error {
 // CheckPort returns a spec error for field if n.Ports excludes port.
 func (n *Network) CheckPort(field, port string) error {
 	named := len(n.Ports) == 0 || slices.ContainsFunc(n.Ports, func(p int) bool { return strconv.Itoa(p) == port })
-	return specs.WrongIf(!named, field, fmt.Sprintf("has port %s, which is not among network.ports %v; add it there", port, n.Ports))
+	return specs.InvalidIf(!named, field, fmt.Sprintf("has port %s, which is not among network.ports %v; add it there", port, n.Ports))
 }
 
 // excludes reports whether the spec's CIDR lists forbid addr.

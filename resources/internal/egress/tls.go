@@ -26,10 +26,10 @@ type TLS struct {
 
 // Check validates the settings without reading the files.
 func (t TLS) Check() error {
-	wrong := []error{specs.WrongIf((t.CertFile == "") != (t.KeyFile == ""), "tls", "needs both cert_file and key_file, or neither")}
+	wrong := []error{specs.InvalidIf((t.CertFile == "") != (t.KeyFile == ""), "tls", "needs both cert_file and key_file, or neither")}
 	for _, file := range []struct{ field, path string }{{"tls.ca_file", t.CAFile}, {"tls.cert_file", t.CertFile}, {"tls.key_file", t.KeyFile}} {
 		if err := specs.CheckFileName(file.path); err != nil {
-			wrong = append(wrong, specs.Wrong(file.field, err.Error()))
+			wrong = append(wrong, specs.Invalid(file.field, err.Error()))
 		}
 	}
 	return errors.Join(wrong...)

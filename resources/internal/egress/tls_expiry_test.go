@@ -17,7 +17,7 @@ func TestCertificatesOfRunningResourcesAreTracked(t *testing.T) {
 	ca := certtest.NewUntil(t, t.TempDir(), inYear(2100))
 	ca.LeafUntil("client", inYear(2090))
 	ca.LeafUntil("own", inYear(2080))
-	specs.KeepFiles(ca.Cert("own"))
+	specs.ProtectFiles(ca.Cert("own"))
 	begin, observe, read := TrackCertificates()
 	want := func(when string, years ...int) {
 		t.Helper()

@@ -17,7 +17,7 @@ func TestTLSGetsNoneOfTheNodesFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	specs.KeepFiles(own)
+	specs.ProtectFiles(own)
 	for field, tls := range map[string]TLS{"ca_file": {CAFile: own}, "cert_file": {CertFile: own, KeyFile: other}, "key_file": {CertFile: other, KeyFile: own}} {
 		if _, err := tls.Config("x.example"); err == nil || strings.Contains(err.Error(), "PEM") {
 			t.Errorf("%s as %s was read: %v", own, field, err)

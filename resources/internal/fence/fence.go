@@ -14,7 +14,7 @@ import (
 // deadline against the clock: after the process was suspended, the deadline may have passed before ctx is canceled.
 // Call it immediately before each write to an external system.
 func Cause(ctx context.Context) error {
-	if right := cluster.RightOf(ctx); right != nil && right.Err() == nil && !Ended(ctx) {
+	if right := cluster.HeldContext(ctx); right != nil && right.Err() == nil && !Ended(ctx) {
 		return nil // right.Err has checked the clock
 	}
 	if err := ctx.Err(); err != nil {

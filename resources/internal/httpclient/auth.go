@@ -57,7 +57,7 @@ func (a *Auth) UnmarshalJSON(b []byte) error {
 		Type any `json:"type"`
 	}
 	if err := json.Unmarshal(b, &typed); err != nil {
-		return specs.Wrong("", `must be an object, such as {"type": "none"}`)
+		return specs.Invalid("", `must be an object, such as {"type": "none"}`)
 	}
 	*a = Auth{}
 	switch typed.Type {
@@ -84,9 +84,9 @@ func (a *Auth) UnmarshalJSON(b []byte) error {
 		a.login.hasLifetime = parseFields(b)["lifetime"] != nil
 		return specs.Decode(b, a.login)
 	case nil:
-		return specs.Wrong("type", "is missing; known types are "+authTypes)
+		return specs.Invalid("type", "is missing; known types are "+authTypes)
 	}
-	return specs.Wrong("type", fmt.Sprintf("is %q; known types are %s", fmt.Sprint(typed.Type), authTypes))
+	return specs.Invalid("type", fmt.Sprintf("is %q; known types are %s", fmt.Sprint(typed.Type), authTypes))
 }
 
 // decodeBearer decodes the settings of the auth type bearer.
@@ -118,16 +118,16 @@ func (a *Auth) Check(n *egress.Network) error {
 	switch {
 	case a.basic != nil:
 		return errors.Join(
-			specs.WrongIf(a.basic.Username == "", "auth.username", "is missing"),
-			specs.WrongIf(strings.Contains(a.basic.Username, ":"), "auth.username",
+			specs.InvalidIf(a.basic.Username == "", "auth.username", "is missing"),
+			specs.InvalidIf(strings.Contains(a.basic.Username, ":"), "auth.username",
 				"contains a colon, which basic authentication uses to separate the password"),
 		)
 	case a.digest != nil:
-		return specs.WrongIf(a.digest.Username == "", "auth.username", "is missing")
+		return specs.InvalidIf(a.digest.Username == "", "auth.username", "is missing")
 	case a.header != nil:
 		return errors.Join(
-			specs.WrongIf(!httpguts.ValidHeaderFieldName(a.header.name), "auth.header", "must be the name of a header"),
-			specs.WrongIf(a.header.secret == specs.Secret{}, "auth", "has no token or value, which its type needs"),
+			specs.InvalidIf(!httpguts.ValidHeaderFieldName(a.header.name), "auth.header", "must be the name of a header"),
+			specs.InvalidIf(a.header.secret == specs.Secret{}, "auth", "has no token or value, which its type needs"),
 		)
 	case a.oauth2 != nil:
 		return a.oauth2.check(n)
@@ -139,7 +139,7 @@ func (a *Auth) Check(n *egress.Network) error {
 
 // checkTokenHeader validates auth.header for the types that request a token.
 func checkTokenHeader(name string) error {
-	return specs.WrongIf(name != "" && !httpguts.ValidHeaderFieldName(name), "auth.header", `must be the name of a header, or "" for none`)
+	return specs.InvalidIf(name != "" && !httpguts.ValidHeaderFieldName(name), "auth.header", `must be the name of a header, or "" for none`)
 }
 
 // NeedsToken reports whether a token or a session must be requested first.
@@ -164,7 +164,7 @@ func (a *Auth) tokenPrefix() string {
 	return "Bearer "
 }
 
-// Digest reports whether the auth type is digest. Each request is then signed individually, so Poster.Header returns no
+// Digest reports whether the auth type is digest. Each request is then signed individually, so Client.Header returns no
 // credentials.
 func (a *Auth) Digest() bool { return a.digest != nil }
 
@@ -185,9 +185,9 @@ func (a *Auth) Header() string {
 
 // setAuthHeader adds the target's credentials to h, and returns its access token, if it has one. It may read a file or
 // request a token. Errors never include a secret.
-func (p *Poster) setAuthHeader(ctx context.Context, h http.Header) (token tokens.Access, err error) {
-	name, value := p.target.Auth.Header(), ""
-	switch a := &p.target.Auth; {
+func (c *Client) setAuthHeader(ctx context.Context, h http.Header) (token tokens.Access, err error) {
+	name, value := c.target.Auth.Header(), ""
+	switch a := &c.target.Auth; {
 	case a.header != nil:
 		value, err = a.header.secret.Read()
 		value = a.header.prefix + value
@@ -195,9 +195,9 @@ func (p *Poster) setAuthHeader(ctx context.Context, h http.Header) (token tokens
 		value, err = a.basic.Password.Read()
 		value = "Basic " + base64.StdEncoding.EncodeToString([]byte(a.basic.Username+":"+value))
 	case a.NeedsToken():
-		if value, err = p.obtainToken(ctx); err == nil {
-			p.tokens.Secrets.Add(a.settingsHash, value)
-			token = tokens.Access{Value: value, Client: p.tokens, End: p.tokens.FindEnd(value)}
+		if value, err = c.obtainToken(ctx); err == nil {
+			c.tokens.Secrets.Add(a.settingsHash, value)
+			token = tokens.Access{Value: value, Client: c.tokens, End: c.tokens.FindEnd(value)}
 		}
 		value = a.tokenPrefix() + value
 	default:
@@ -225,13 +225,13 @@ type digestState struct {
 
 // withDigestAuth calls try to send r. If the target uses digest authentication, it signs r first, and retries once
 // after a 401 with a new challenge.
-func (p *Poster) withDigestAuth(r *request, try func() (status int, header http.Header, err error)) error {
+func (c *Client) withDigestAuth(r *request, try func() (status int, header http.Header, err error)) error {
 	for isRetry := false; ; isRetry = true {
-		if err := p.setDigestHeader(r); err != nil {
-			return p.newError(r.url, err, false)
+		if err := c.setDigestHeader(r); err != nil {
+			return c.newError(r.url, err, false)
 		}
 		status, header, err := try()
-		if err != nil || isRetry || p.target.Auth.digest == nil || status != http.StatusUnauthorized || !p.digest.storeChallenge(header) {
+		if err != nil || isRetry || c.target.Auth.digest == nil || status != http.StatusUnauthorized || !c.digest.storeChallenge(header) {
 			return err
 		}
 	}
@@ -251,11 +251,11 @@ func (s *digestState) storeChallenge(h http.Header) bool {
 
 // setDigestHeader sets the Authorization header of r. It does nothing without digest authentication or before the first
 // challenge.
-func (p *Poster) setDigestHeader(r *request) error {
-	creds := p.target.Auth.digest
-	p.digest.mu.Lock()
-	defer p.digest.mu.Unlock()
-	if creds == nil || p.digest.challenge == nil {
+func (c *Client) setDigestHeader(r *request) error {
+	creds := c.target.Auth.digest
+	c.digest.mu.Lock()
+	defer c.digest.mu.Unlock()
+	if creds == nil || c.digest.challenge == nil {
 		return nil
 	}
 	password, err := creds.Password.Read()
@@ -266,9 +266,9 @@ func (p *Poster) setDigestHeader(r *request) error {
 	if err != nil {
 		return err
 	}
-	p.digest.nonceCount++
-	credentials, err := digest.Digest(p.digest.challenge, digest.Options{
-		Method: r.method, URI: u.RequestURI(), Count: p.digest.nonceCount, Username: creds.Username, Password: password,
+	c.digest.nonceCount++
+	credentials, err := digest.Digest(c.digest.challenge, digest.Options{
+		Method: r.method, URI: u.RequestURI(), Count: c.digest.nonceCount, Username: creds.Username, Password: password,
 		GetBody: func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(r.body)), nil },
 	})
 	if err != nil {

@@ -35,9 +35,9 @@ func TestAuth(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := serve(t, respondOK)
-		p := open(t, s.URL, `, "auth": `+auth, egress.Network{})
+		c := open(t, s.URL, `, "auth": `+auth, egress.Network{})
 		for range 2 {
-			if _, err := p.postHello(t.Context()); err != nil {
+			if _, err := c.postHello(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			if err := os.WriteFile(path, []byte("hush2\n"), 0o600); err != nil {
@@ -124,12 +124,12 @@ func TestDigest(t *testing.T) {
 		}
 		seen[want] = true
 	})
-	p := open(t, s.URL+"/feed?x=1", `, "auth": {"type": "digest", "username": "ada", "password": "hush"}`, egress.Network{})
+	c := open(t, s.URL+"/feed?x=1", `, "auth": {"type": "digest", "username": "ada", "password": "hush"}`, egress.Network{})
 	for range 2 {
-		if a, err := p.postHello(t.Context()); err != nil || a.Status != http.StatusOK {
-			t.Errorf("posted: %+v, %v", a, err)
+		if resp, err := c.postHello(t.Context()); err != nil || resp.Status != http.StatusOK {
+			t.Errorf("posted: %+v, %v", resp, err)
 		}
-		resp, err := p.Fetch(t.Context(), Request{Method: http.MethodGet, URL: s.URL + "/list"})
+		resp, err := c.Fetch(t.Context(), Request{Method: http.MethodGet, URL: s.URL + "/list"})
 		if err != nil || resp.Status != http.StatusOK {
 			t.Fatalf("fetched: %+v, %v", resp, err)
 		}
@@ -158,10 +158,10 @@ func TestLogin(t *testing.T) {
 		`"token": "cookies", "header": "Cookie", "prefix": ""`: "sid=c2; lang=en",
 	} {
 		given.Store(0)
-		p := open(t, s.URL, `, "auth": {"type": "login", "url": "`+loginServer.URL+`/login", "body": {"user": "ada", "password": "${secret:word}"}, "secrets": {"word": "h\"sh"}, `+auth+`}`, egress.Network{})
+		c := open(t, s.URL, `, "auth": {"type": "login", "url": "`+loginServer.URL+`/login", "body": {"user": "ada", "password": "${secret:word}"}, "secrets": {"word": "h\"sh"}, `+auth+`}`, egress.Network{})
 		for range 2 { // the first is rejected and immediately resent
-			if a, err := p.postHello(t.Context()); err != nil || !a.Accepted {
-				t.Errorf("%s: %+v, %v", auth, a, err)
+			if resp, err := c.postHello(t.Context()); err != nil || !resp.Accepted {
+				t.Errorf("%s: %+v, %v", auth, resp, err)
 			}
 		}
 		last := s.requests[len(s.requests)-1].Header
@@ -183,10 +183,10 @@ func TestForbiddenToken(t *testing.T) {
 	})
 	for path, want := range map[string][]int{"/": {403, 200, 200}, "/closed": {403, 403, 403, 403}} {
 		tokens := tokenServer(t, `, "expires_in": 3600`)
-		p := open(t, s.URL+path, withToken(tokens, ""), egress.Network{})
+		c := open(t, s.URL+path, withToken(tokens, ""), egress.Network{})
 		for _, status := range want {
-			if a, err := p.postHello(t.Context()); err != nil || a.Status != status {
-				t.Errorf("%s: %+v, %v; want %d", path, a, err, status)
+			if resp, err := c.postHello(t.Context()); err != nil || resp.Status != status {
+				t.Errorf("%s: %+v, %v; want %d", path, resp, err, status)
 			}
 		}
 		if n := len(tokens.requests); n != 2 {
@@ -204,11 +204,11 @@ func TestTokens(t *testing.T) {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 	})
-	p := open(t, s.URL, withToken(tokens, `, "scopes": ["a", "b"], "audience": "c"`), egress.Network{})
+	c := open(t, s.URL, withToken(tokens, `, "scopes": ["a", "b"], "audience": "c"`), egress.Network{})
 	var many sync.WaitGroup
 	for range 20 {
 		many.Go(func() {
-			if _, err := p.postHello(t.Context()); err != nil {
+			if _, err := c.postHello(t.Context()); err != nil {
 				t.Error(err)
 			}
 		})
@@ -223,16 +223,16 @@ func TestTokens(t *testing.T) {
 	if user, password, _ := tokens.requests[0].BasicAuth(); user != "ada" || password != "h%25sh" {
 		t.Errorf("asked as %s with %s", user, password)
 	}
-	_, first, err := p.Authorize(t.Context())
+	_, first, err := c.Authorize(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	refuse.Store(true)
-	if a, err := p.postHello(t.Context()); err != nil || !a.Accepted {
-		t.Errorf("a 401 is not retried with a new token: %+v, %v", a, err)
+	if resp, err := c.postHello(t.Context()); err != nil || !resp.Accepted {
+		t.Errorf("a 401 is not retried with a new token: %+v, %v", resp, err)
 	}
 	first.ReportStatus(t.Context(), http.StatusUnauthorized) // late: t2 stays
-	if _, err := p.postHello(t.Context()); err != nil {
+	if _, err := c.postHello(t.Context()); err != nil {
 		t.Error(err)
 	}
 	if got := s.headerValues("Authorization"); fmt.Sprint(got[20:]) != "[Bearer t1 Bearer t2 Bearer t2]" {
@@ -264,14 +264,14 @@ func TestNoToken(t *testing.T) {
 		}
 	}
 	hangs := serve(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
-	p := open(t, serve(t, respondOK).URL, withToken(hangs, ""), egress.Network{})
+	c := open(t, serve(t, respondOK).URL, withToken(hangs, ""), egress.Network{})
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 100*time.Millisecond, errors.New("too late"))
 	defer cancel()
 	var many sync.WaitGroup
 	for range 2 { // one requests the token, and one waits for it
 		many.Go(func() {
 			var failed *Error
-			if _, err := p.postHello(ctx); !errors.As(err, &failed) || failed.Sent || !strings.Contains(err.Error(), "too late") {
+			if _, err := c.postHello(ctx); !errors.As(err, &failed) || failed.Sent || !strings.Contains(err.Error(), "too late") {
 				t.Errorf("%v", err)
 			}
 		})

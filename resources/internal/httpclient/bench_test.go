@@ -27,16 +27,16 @@ func BenchmarkPost(b *testing.B) {
 		}
 		b.Cleanup(s.Close)
 		b.Run(secure+"/drm", func(b *testing.B) {
-			clients := NewClients(&egress.Guard{AllowLoopback: true}, nil)
-			b.Cleanup(clients.Close)
+			pools := NewPools(&egress.Guard{AllowLoopback: true}, nil)
+			b.Cleanup(pools.Close)
 			to := DefaultTarget()
 			to.Description = &placeholder.Request[placeholder.Common]{URL: placeholder.URL[placeholder.Common]{Outline: s.URL}}
 			to.TLS.InsecureSkipVerify = true
-			poster := clients.Open(&to, egress.Network{}, 0, newCache(b.Context(), b))
+			client := pools.Open(&to, egress.Network{}, 0, newCache(b.Context(), b))
 			runParallel(b, func(pb *testing.PB) {
 				for pb.Next() {
-					if a, err := poster.Post(b.Context(), Message{ID: "e", Header: http.Header{"Content-Type": {"text/plain"}}, Body: body}); err != nil || a.Status != http.StatusOK {
-						b.Error(a, err)
+					if resp, err := client.Post(b.Context(), Message{ID: "e", Header: http.Header{"Content-Type": {"text/plain"}}, Body: body}); err != nil || resp.Status != http.StatusOK {
+						b.Error(resp, err)
 					}
 				}
 			})

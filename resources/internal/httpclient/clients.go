@@ -1,9 +1,9 @@
 // Package httpclient makes the HTTP requests of the built-in kinds and sinks to external servers.
 //
-//	spec ──▶ Target ──Clients.Open──▶ Poster.Post: secrets, auth, signature ──▶ net/http ──▶ guard, TLS, proxy ──▶ server
-//	                                      │
-//	                                      ▼
-//	                    Answer, or an Error that reports whether the server may have the request
+//	spec ──▶ Target ──Pools.Open──▶ Client.Post: secrets, auth, signature ──▶ net/http ──▶ guard, TLS, proxy ──▶ server
+//	                                    │
+//	                                    ▼
+//	          BufferedResponse, or an Error that reports whether the server may have the request
 //
 // The package guarantees:
 //
@@ -11,7 +11,7 @@
 //     request was written (exchange.go).
 //   - The server gets a complete request at most once. Post repeats a request only if the server certainly has not
 //     processed it, or has asked for other credentials with a 401. Only Fetch repeats more; see Request.Finite.
-//   - An Answer is Accepted only if the whole body was written.
+//   - A BufferedResponse is Accepted only if the whole body was written.
 //   - An Error without Sent means that the server has no complete request, or has refused it in one of those ways.
 //     With Sent, the outcome is unknown.
 //   - Post follows no redirects. Fetch follows those of a GET if the caller asks for it, under the same rules as the
@@ -82,7 +82,7 @@ const (
 	streamWindow = 256 << 10
 )
 
-// connSettings determines how connections are made. Posters with equal settings share a pool.
+// connSettings determines how connections are made. Clients with equal settings share a pool.
 type connSettings struct {
 	TLS            egress.TLS
 	Network        egress.Network
@@ -90,15 +90,15 @@ type connSettings struct {
 	Forward        bool          // connections end at the proxy, which forwards their requests; otherwise a proxy is asked for tunnels
 }
 
-// Clients holds the connection pools of a node, one for each combination of TLS, network and timeout settings. It is
+// Pools holds the connection pools of a node, one for each combination of TLS, network and timeout settings. It is
 // safe for concurrent use.
-type Clients struct {
+type Pools struct {
 	Tokens tokens.Registry // see ShareToken
 
 	egressGuard *egress.Guard
 	sample      *sample.Run
 	logins      limit.Servers // the token endpoints
-	asks        limit.Servers // the servers of Poster.Ask
+	queries     limit.Servers // the servers of Client.Query
 	kept        keptConns
 
 	mu    sync.Mutex
@@ -117,52 +117,52 @@ type pool struct {
 	*dialer
 	fetches        *transport               // for modeFetch
 	streams        *transport               // for modeStream
-	calls          *transport               // for Ask and logins
+	calls          *transport               // for Query and logins
 	reused         *transport               // for Reuse
 	http2          *transport               // for Fresh and ExpectContinue, if the server chooses HTTP/2
 	fresh          *transport               // for Fresh over HTTP/1.1
 	expectContinue *transport               // for ExpectContinue over HTTP/1.1
-	hosts          map[string]*hostLimiters // by host:port; guarded by Clients.mu
+	hosts          map[string]*hostLimiters // by host:port; guarded by Pools.mu
 	tunnelDenied   sync.Map                 // the host:port to which the proxy has refused a tunnel
 }
 
-// NewClients returns Clients whose connections are checked by egressGuard. If run is not nil, it gets all requests,
+// NewPools returns Pools whose connections are checked by egressGuard. If run is not nil, it gets all requests,
 // and none is sent. Call Close after use.
-func NewClients(egressGuard *egress.Guard, run *sample.Run) *Clients {
+func NewPools(egressGuard *egress.Guard, run *sample.Run) *Pools {
 	maxKept := min(footprint.MaxIdleConns(), cmp.Or(egressGuard.Descriptors, math.MaxInt)/4)
-	return &Clients{
-		egressGuard: egressGuard, sample: run, logins: limit.Servers{MaxSize: maxLogins}, asks: limit.Servers{MaxSize: maxConns},
+	return &Pools{
+		egressGuard: egressGuard, sample: run, logins: limit.Servers{MaxSize: maxLogins}, queries: limit.Servers{MaxSize: maxConns},
 		kept: keptConns{maxGrowth: maxKept, owners: map[*socket]*http.Transport{}}, pools: map[poolKey]*pool{},
 	}
 }
 
 // CloseKept closes the idle connections of polls. It implements egress.Guard.FreeDescriptors.
-func (c *Clients) CloseKept() { c.kept.closeIdle() }
+func (ps *Pools) CloseKept() { ps.kept.closeIdle() }
 
 // Close closes the idle connections.
-func (c *Clients) Close() {
-	c.CloseKept()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, p := range c.pools {
+func (ps *Pools) Close() {
+	ps.CloseKept()
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for _, p := range ps.pools {
 		for _, t := range []*transport{p.streams, p.calls, p.reused, p.http2, p.fresh, p.expectContinue} {
 			t.CloseIdleConnections()
 		}
 	}
 }
 
-// findPool returns the pool for the settings. Pools are never removed; an idle one takes a few KiB.
-func (c *Clients) findPool(s connSettings) *pool {
+// ensurePool returns the pool for the settings. Pools are never removed; an idle one takes a few KiB.
+func (ps *Pools) ensurePool(s connSettings) *pool {
 	key := poolKey{fmt.Sprintf("%+v", s), s.Network.ProxyPassword}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if p := c.pools[key]; p != nil {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if p := ps.pools[key]; p != nil {
 		return p
 	}
-	d := &dialer{connSettings: s, egressGuard: c.egressGuard}
+	d := &dialer{connSettings: s, egressGuard: ps.egressGuard}
 	p := &pool{
 		dialer:  d,
-		fetches: newTransport(d, c.kept.configure),
+		fetches: newTransport(d, ps.kept.configure),
 		streams: newTransport(d, func(t *http.Transport) {
 			t.ReadBufferSize, t.WriteBufferSize = 2<<10, 1<<10 // each idle stream keeps them
 			t.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingAfter, MaxReceiveBufferPerStream: streamWindow}
@@ -179,21 +179,21 @@ func (c *Clients) findPool(s connSettings) *pool {
 		}),
 		hosts: map[string]*hostLimiters{},
 	}
-	c.pools[key] = p
+	ps.pools[key] = p
 	return p
 }
 
-// findLimiters returns the limiters of concurrent requests to a host.
-func (c *Clients) findLimiters(p *pool, host string) *hostLimiters {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// ensureLimiters returns the limiters of concurrent requests to a host.
+func (ps *Pools) ensureLimiters(p *pool, host string) *hostLimiters {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
 	if p.hosts[host] == nil {
 		p.hosts[host] = newHostLimiters()
 	}
 	return p.hosts[host]
 }
 
-// roundTrip passes a request to the transport for a connection mode; the empty mode is for Ask and logins.
+// roundTrip passes a request to the transport for a connection mode; the empty mode is for Query and logins.
 //
 // Only the TLS handshake shows whether a server speaks HTTP/2, where "Connection: close" would end a shared connection
 // and nginx never answers Expect. So the transports for HTTP/1.1 make no TLS connections themselves. If they have no

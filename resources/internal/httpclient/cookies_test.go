@@ -22,9 +22,9 @@ func TestCookiesLastForOneChainAndOrigin(t *testing.T) {
 		http.Redirect(w, r, "/next", http.StatusFound)
 	})
 	cache := newCache(t.Context(), t)
-	p := openInRun(t, cache, s.URL, `, "headers": {"Cookie": "sid=old; own={\"a\"}; gone=1"}`, egress.Network{})
-	p.fetchText(t.Context())
-	p.fetchText(t.Context())
+	c := openInRun(t, cache, s.URL, `, "headers": {"Cookie": "sid=old; own={\"a\"}; gone=1"}`, egress.Network{})
+	c.fetchText(t.Context())
+	c.fetchText(t.Context())
 	want := slices.Repeat([]string{`sid=old; own={"a"}; gone=1`, `own={"a"}; sid=renewed-one`}, 2)
 	if got := s.headerValues("Cookie"); !slices.Equal(got, want) {
 		t.Errorf("got the cookies %q, want %q", got, want)

@@ -35,8 +35,8 @@ const (
 // userAgent is sent with requests that have no User-Agent of their own.
 var userAgent = []string{"drm/" + build.Current().Version}
 
-// Answer is a server's response.
-type Answer struct {
+// BufferedResponse is a server's response whose body has been read.
+type BufferedResponse struct {
 	Status int
 	Header http.Header
 	Body   []byte // at most the first 64 KiB; unless the target has a success expression, only what came within a second
@@ -88,8 +88,8 @@ func (r *request) repeatable() bool {
 }
 
 // do makes a request and reads the start of the response body.
-func (p *Poster) do(ctx context.Context, r *request) (*Answer, error) {
-	resp, x, err := p.send(ctx, r)
+func (c *Client) do(ctx context.Context, r *request) (*BufferedResponse, error) {
+	resp, x, err := c.send(ctx, r)
 	if err != nil {
 		return nil, err
 	}
@@ -98,34 +98,34 @@ func (p *Poster) do(ctx context.Context, r *request) (*Answer, error) {
 	if resp.StatusCode < http.StatusBadRequest && !x.snapshot().declined() {
 		x.awaitWrite() // noteResponse doesn't wait after "100 Continue", and can't for HTTP/2's flow control
 	}
-	a := &Answer{Status: resp.StatusCode, Header: resp.Header}
-	if resp.ContentLength != 0 && a.Status != http.StatusSwitchingProtocols { // after 101 comes no body, and no end
-		if !r.needsBody && (r.mode == "" || p.target.Success.Empty()) {
+	response := &BufferedResponse{Status: resp.StatusCode, Header: resp.Header}
+	if resp.ContentLength != 0 && response.Status != http.StatusSwitchingProtocols { // after 101 comes no body, and no end
+		if !r.needsBody && (r.mode == "" || c.target.Success.Empty()) {
 			defer time.AfterFunc(maxLinger, x.end).Stop()
 		}
-		a.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBody+1))
+		response.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBody+1))
 		x.retireIfInterrupted(err)
-		a.Body, a.truncated = a.Body[:min(len(a.Body), maxResponseBody)], err != nil || len(a.Body) > maxResponseBody
+		response.Body, response.truncated = response.Body[:min(len(response.Body), maxResponseBody)], err != nil || len(response.Body) > maxResponseBody
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.finished, x.closed = !a.truncated, true
-	a.request = x.progress
-	return a, nil
+	x.finished, x.closed = !response.truncated, true
+	response.request = x.progress
+	return response, nil
 }
 
 // send makes a request and returns when the status is known. The caller closes the response body and ends the exchange.
-func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchange, error) {
+func (c *Client) send(ctx context.Context, r *request) (*http.Response, *exchange, error) {
 	if r.header["User-Agent"] == nil {
 		r.header["User-Agent"] = userAgent
 	}
-	if run := p.clients.sample; run != nil {
-		return p.sendToSample(ctx, run, r)
+	if run := c.pools.sample; run != nil {
+		return c.sendToSample(ctx, run, r)
 	}
-	if p.forwarding != nil && strings.HasPrefix(strings.ToLower(r.url), "http:") {
-		return p.sendPlain(ctx, r)
+	if c.forwarding != nil && strings.HasPrefix(strings.ToLower(r.url), "http:") {
+		return c.sendPlain(ctx, r)
 	}
-	return p.sendOn(ctx, p.pool, r)
+	return c.sendOn(ctx, c.pool, r)
 }
 
 // sendOn is send on the connections of one pool.
@@ -133,10 +133,10 @@ func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchang
 // A request is tried on another connection only if the server certainly has not processed it: a kept connection ended
 // before the request was written, or an HTTP/2 server sent GOAWAY, REFUSED_STREAM or HTTP_1_1_REQUIRED. The exception is
 // a poll, whose kept connection the server may be closing for idleness at that moment.
-func (p *Poster) sendOn(ctx context.Context, pool *pool, r *request) (*http.Response, *exchange, error) {
+func (c *Client) sendOn(ctx context.Context, pool *pool, r *request) (*http.Response, *exchange, error) {
 	for try := 1; ; try++ {
 		if err := fence.Cause(ctx); err != nil {
-			return nil, nil, p.newError(r.url, err, false)
+			return nil, nil, c.newError(r.url, err, false)
 		}
 		x, req, err := newExchange(ctx, r)
 		if err == nil {
@@ -154,7 +154,7 @@ func (p *Poster) sendOn(ctx context.Context, pool *pool, r *request) (*http.Resp
 		unprocessed := pool.downgradeIfRequired(x, err) || state.resend && !state.http1
 		switch {
 		case state.withheld != nil:
-			return nil, nil, p.newError(r.url, state.withheld, false)
+			return nil, nil, c.newError(r.url, state.withheld, false)
 		case unprocessed:
 			err = errors.New("the server closed the connection, or refused the stream, before it processed the request")
 		case state.resend:
@@ -165,7 +165,7 @@ func (p *Poster) sendOn(ctx context.Context, pool *pool, r *request) (*http.Resp
 		sent := state.sent && !unprocessed && !isCertificateAlert(err)
 		wasClosedIdle := r.mode == modeFetch && try == 1 && state.http1 && !state.gotResponse && !fence.Ended(ctx)
 		if sent && !wasClosedIdle || !unprocessed && !state.reused || try == maxTries {
-			return nil, nil, p.newError(r.url, fence.PreferCauseIfEnded(ctx, err), sent)
+			return nil, nil, c.newError(r.url, fence.PreferCauseIfEnded(ctx, err), sent)
 		}
 	}
 }
@@ -199,11 +199,11 @@ func isCertificateAlert(err error) bool {
 
 // newError returns an *Error for a request to the URL to. It unwraps a url.Error, which would show the whole URL with
 // its secrets.
-func (p *Poster) newError(to string, err error, sent bool) error {
+func (c *Client) newError(to string, err error, sent bool) error {
 	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err
 	}
-	return &Error{URL: p.target.Description.RedactURL(to), Err: egress.ExplainTLS(err), Sent: sent}
+	return &Error{URL: c.target.Description.RedactURL(to), Err: egress.ExplainTLS(err), Sent: sent}
 }
 
 // exchange observes one request while net/http sends it. It tracks two facts that net/http does not report: whether the
@@ -354,7 +354,7 @@ func (x *exchange) noteHeaders() {
 	}
 }
 
-// refuseResend is the request's GetBody. It keeps net/http from repeating the request, which Poster.send decides.
+// refuseResend is the request's GetBody. It keeps net/http from repeating the request, which Client.send decides.
 func (x *exchange) refuseResend() (io.ReadCloser, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

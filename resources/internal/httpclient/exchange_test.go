@@ -93,10 +93,10 @@ func describeConnections(t *testing.T, mode, protocol string) string {
 		s.StartTLS()
 	}
 	t.Cleanup(s.Close)
-	p := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}, "connection": "`+mode+`"`, egress.Network{})
+	c := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}, "connection": "`+mode+`"`, egress.Network{})
 	for range 3 {
-		if a, err := p.postHello(t.Context()); err != nil || !a.Accepted {
-			t.Fatalf("%s over %s: %+v, %v", mode, protocol, a, err)
+		if resp, err := c.postHello(t.Context()); err != nil || !resp.Accepted {
+			t.Fatalf("%s over %s: %+v, %v", mode, protocol, resp, err)
 		}
 	}
 	r := last.Load()
@@ -108,8 +108,8 @@ func TestConnectionsAreNotKeptLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, server := net.Pipe()
 		defer server.Close()
-		p := open(t, "http://127.0.0.1:1", `, "connection": "reuse"`, egress.Network{})
-		p.pool.reused.DialContext = func(context.Context, string, string) (net.Conn, error) {
+		c := open(t, "http://127.0.0.1:1", `, "connection": "reuse"`, egress.Network{})
+		c.pool.reused.DialContext = func(context.Context, string, string) (net.Conn, error) {
 			s := &socket{Conn: client}
 			return &http1Conn{Conn: s, socket: s}, nil
 		}
@@ -119,8 +119,8 @@ func TestConnectionsAreNotKeptLong(t *testing.T) {
 				_, _ = io.WriteString(server, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
 			}
 		}()
-		if a, err := p.postHello(t.Context()); err != nil || !a.Accepted {
-			t.Fatalf("got %+v, %v; want the message accepted", a, err)
+		if resp, err := c.postHello(t.Context()); err != nil || !resp.Accepted {
+			t.Fatalf("got %+v, %v; want the message accepted", resp, err)
 		}
 		began := time.Now()
 		_ = server.SetReadDeadline(began.Add(time.Hour))
@@ -144,8 +144,8 @@ func TestEarlyAnswerGetsTheWholeBody(t *testing.T) {
 					read <- n
 				}
 			})
-			a, err := open(t, url, `, "connection": "`+mode+`"`, egress.Network{}).Post(t.Context(), Message{Body: body})
-			if n := <-read; err != nil || !a.Accepted || n != int64(len(body)) {
+			resp, err := open(t, url, `, "connection": "`+mode+`"`, egress.Network{}).Post(t.Context(), Message{Body: body})
+			if n := <-read; err != nil || !resp.Accepted || n != int64(len(body)) {
 				t.Errorf("%s: the receiver read %d of %d bytes: %v", mode, n, len(body), err)
 			}
 		})
@@ -192,13 +192,13 @@ func TestEarlyAnswerOverHTTP2(t *testing.T) {
 		s.Listener, s.EnableHTTP2 = l, true
 		s.StartTLS()
 		t.Cleanup(s.Close)
-		p := open(t, s.URL, `, "connection": "reuse"`, egress.Network{})
-		p.pool.reused.DialTLSContext = func(ctx context.Context, _, addr string) (net.Conn, error) {
+		c := open(t, s.URL, `, "connection": "reuse"`, egress.Network{})
+		c.pool.reused.DialTLSContext = func(ctx context.Context, _, addr string) (net.Conn, error) {
 			d := &dialer{TLS: egress.TLS{InsecureSkipVerify: true}}
 			return d.startTLS(ctx, &socket{Conn: client}, addr)
 		}
-		if a, err := p.Post(t.Context(), Message{Body: make([]byte, size)}); err != nil || !a.Accepted || read.Load() != size {
-			t.Errorf("got %+v, %v, and the receiver read %d bytes; want all %d accepted", a, err, read.Load(), size)
+		if resp, err := c.Post(t.Context(), Message{Body: make([]byte, size)}); err != nil || !resp.Accepted || read.Load() != size {
+			t.Errorf("got %+v, %v, and the receiver read %d bytes; want all %d accepted", resp, err, read.Load(), size)
 		}
 		time.Sleep(maxLinger) // lets the handler return
 	})
@@ -220,10 +220,10 @@ func TestAnswerBeforeTheBodyIsAFailure(t *testing.T) {
 				t.Errorf("the body %q was sent after the answer, and would be sent again", body)
 			}
 		})
-		a, err := open(t, url, `, "connection": "`+mode+`"`, egress.Network{}).Post(t.Context(), Message{Body: make([]byte, size)})
+		resp, err := open(t, url, `, "connection": "`+mode+`"`, egress.Network{}).Post(t.Context(), Message{Body: make([]byte, size)})
 		var failed *Error
 		if !errors.As(err, &failed) || failed.Sent || !strings.Contains(err.Error(), "200 before the body was sent") {
-			t.Errorf("%s: %+v, %#v", mode, a, err)
+			t.Errorf("%s: %+v, %#v", mode, resp, err)
 		}
 	}
 }
@@ -324,12 +324,12 @@ func TestSuccess(t *testing.T) {
 			w.WriteHeader(test.status)
 			_, _ = io.WriteString(w, test.body)
 		})
-		a, err := open(t, s.URL, `, "success": "`+test.success+`"`, egress.Network{}).postHello(t.Context())
+		resp, err := open(t, s.URL, `, "success": "`+test.success+`"`, egress.Network{}).postHello(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a.Accepted != test.accepted || (a.Unclear != nil) != test.unclear {
-			t.Errorf("%q on %d %.20q: accepted %t, unclear %v", test.success, test.status, test.body, a.Accepted, a.Unclear)
+		if resp.Accepted != test.accepted || (resp.Unclear != nil) != test.unclear {
+			t.Errorf("%q on %d %.20q: accepted %t, unclear %v", test.success, test.status, test.body, resp.Accepted, resp.Unclear)
 		}
 	}
 }
@@ -352,8 +352,8 @@ func TestUnauthorizedWithNewCredentials(t *testing.T) {
 			write(test.next)
 			w.WriteHeader(http.StatusUnauthorized)
 		})
-		p := open(t, s.URL, fmt.Sprintf(`, "auth": {"type": "bearer", "token": {"from_file": %q}}`, file), egress.Network{})
-		if _, err := p.Post(t.Context(), Message{Body: []byte("a"), Once: test.once}); err != nil {
+		c := open(t, s.URL, fmt.Sprintf(`, "auth": {"type": "bearer", "token": {"from_file": %q}}`, file), egress.Network{})
+		if _, err := c.Post(t.Context(), Message{Body: []byte("a"), Once: test.once}); err != nil {
 			t.Fatal(err)
 		}
 		if got := strings.Join(s.headerValues("Authorization"), ","); got != test.want {
@@ -387,9 +387,9 @@ func TestBodyIsTheCallersAgain(t *testing.T) {
 		came <- rest
 	}()
 	body := bytes.Repeat([]byte("a"), 8<<20)
-	answer, err := open(t, "http://"+l.Addr().String(), "", egress.Network{}).Post(t.Context(), Message{ID: "m1", Body: body})
-	if err != nil || answer.Status != http.StatusRequestEntityTooLarge {
-		t.Errorf("%+v, %v", answer, err)
+	resp, err := open(t, "http://"+l.Addr().String(), "", egress.Network{}).Post(t.Context(), Message{ID: "m1", Body: body})
+	if err != nil || resp.Status != http.StatusRequestEntityTooLarge {
+		t.Errorf("%+v, %v", resp, err)
 	}
 	copy(body, bytes.Repeat([]byte("b"), len(body)))
 	if rest := <-came; bytes.IndexByte(rest, 'b') >= 0 {
@@ -407,10 +407,10 @@ func TestRefusedCertificateIsReported(t *testing.T) {
 		s.StartTLS()
 		t.Cleanup(s.Close)
 		for _, mode := range []string{Fresh, Reuse, ExpectContinue} {
-			p := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}, "connection": "`+mode+`"`, egress.Network{})
+			c := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}, "connection": "`+mode+`"`, egress.Network{})
 			for _, body := range []string{"", "hello"} {
 				for _, ctx := range []context.Context{t.Context(), delayUntilClosed(t.Context())} {
-					_, err := p.Post(ctx, Message{Body: []byte(body)})
+					_, err := c.Post(ctx, Message{Body: []byte(body)})
 					var failed *Error
 					if !errors.As(err, &failed) || failed.Sent || !strings.Contains(err.Error(), "certificate required; see tls.cert_file") {
 						t.Errorf("HTTP/2 %t, %s, body %q: %#v: %v", h2, mode, body, err, err)

@@ -49,14 +49,14 @@ type Response struct {
 // back. A cookie that a redirect sets is sent for the rest of the chain; see cookieChain.
 //
 // A redirect to the login page is an error. After that or a 401, Fetch starts over once if it may get a new token.
-func (p *Poster) Fetch(ctx context.Context, r Request) (*Response, error) {
+func (c *Client) Fetch(ctx context.Context, r Request) (*Response, error) {
 	for isRepeat := false; ; isRepeat = true {
-		c, err := p.newChain(ctx, r)
+		ch, err := c.newChain(ctx, r)
 		if err != nil {
-			return nil, p.newError(r.URL, err, false)
+			return nil, c.newError(r.URL, err, false)
 		}
-		resp, err := p.followRedirects(ctx, c)
-		if renew := p.judgeToken(ctx, c.token, resp, err); !renew || isRepeat {
+		resp, err := c.followRedirects(ctx, ch)
+		if renew := c.judgeToken(ctx, ch.token, resp, err); !renew || isRepeat {
 			return resp, err
 		}
 		if err == nil {
@@ -68,7 +68,7 @@ func (p *Poster) Fetch(ctx context.Context, r Request) (*Response, error) {
 // judgeToken drops a token that the result of followRedirects speaks against, and reports whether the request is to be
 // repeated with a new one. A first 401 usually means that the token has expired early, not that the credentials are
 // wrong.
-func (p *Poster) judgeToken(ctx context.Context, token tokens.Access, resp *Response, err error) (renew bool) {
+func (c *Client) judgeToken(ctx context.Context, token tokens.Access, resp *Response, err error) (renew bool) {
 	if err != nil {
 		return errors.As(err, new(loginPageError)) && token.Suspect(ctx)
 	}
@@ -76,7 +76,7 @@ func (p *Poster) judgeToken(ctx context.Context, token tokens.Access, resp *Resp
 		token.ReportStatus(ctx, resp.Status)
 	}
 	refused := !resp.Bare && resp.Status == http.StatusUnauthorized
-	return !p.unauthorized.Swap(refused) && refused && p.target.Auth.NeedsToken()
+	return !c.unauthorized.Swap(refused) && refused && c.target.Auth.NeedsToken()
 }
 
 // chain is the state of a request of Fetch while its redirects are followed.
@@ -89,26 +89,26 @@ type chain struct {
 }
 
 // newChain gets the credentials for r, and lets r.Fill complete it.
-func (p *Poster) newChain(ctx context.Context, r Request) (c *chain, err error) {
-	c = &chain{request: r, cookies: cookieChain{hidden: p.hidden}}
-	outline := p.target.Description.Outline()
-	c.origin, err = url.Parse(outline)
+func (c *Client) newChain(ctx context.Context, r Request) (ch *chain, err error) {
+	ch = &chain{request: r, cookies: cookieChain{hidden: c.hidden}}
+	outline := c.target.Description.Outline()
+	ch.origin, err = url.Parse(outline)
 	if err != nil {
 		return nil, err
 	}
-	c.first, err = reparse(c.origin, outline, r.URL)
-	if err != nil || !SameOrigin(c.first, c.origin) {
-		return c, err
+	ch.first, err = reparse(ch.origin, outline, r.URL)
+	if err != nil || !SameOrigin(ch.first, ch.origin) {
+		return ch, err
 	}
-	c.credentials, c.token, err = p.Authorize(ctx)
+	ch.credentials, ch.token, err = c.Authorize(ctx)
 	if err != nil || r.Fill == nil {
-		return c, err
+		return ch, err
 	}
-	if err := r.Fill(&c.request, c.token); err != nil {
+	if err := r.Fill(&ch.request, ch.token); err != nil {
 		return nil, err
 	}
-	c.first, err = reparse(c.first, r.URL, c.request.URL)
-	return c, err
+	ch.first, err = reparse(ch.first, r.URL, ch.request.URL)
+	return ch, err
 }
 
 // reparse parses the URL to. u is the result for the URL from, which is usually the same.
@@ -119,18 +119,18 @@ func reparse(u *url.URL, from, to string) (*url.URL, error) {
 	return url.Parse(to)
 }
 
-// followRedirects sends the request of c, and returns the first response that is not to be followed.
-func (p *Poster) followRedirects(ctx context.Context, c *chain) (*Response, error) {
-	r, auth, to, trusted := &c.request, &p.target.Auth, c.first, true
+// followRedirects sends the request of ch, and returns the first response that is not to be followed.
+func (c *Client) followRedirects(ctx context.Context, ch *chain) (*Response, error) {
+	r, auth, to, trusted := &ch.request, &c.target.Auth, ch.first, true
 	for hops := 0; ; hops++ {
-		trusted = trusted && SameOrigin(to, c.origin)
-		resp, err := p.fetchOnce(ctx, c, to, trusted)
+		trusted = trusted && SameOrigin(to, ch.origin)
+		resp, err := c.fetchOnce(ctx, ch, to, trusted)
 		if err != nil {
 			return nil, err
 		}
-		if loginPage := auth.findLoginPage(c.first, resp); loginPage != nil {
+		if loginPage := auth.findLoginPage(ch.first, resp); loginPage != nil {
 			_ = resp.Body.Close()
-			return nil, p.newError(r.URL, loginPageError(p.target.Description.RedactURL(loginPage.String())), true)
+			return nil, c.newError(r.URL, loginPageError(c.target.Description.RedactURL(loginPage.String())), true)
 		}
 		next := resp.Header.Get("Location")
 		if r.Method != http.MethodGet || r.Redirects == 0 || !isRedirect(resp.Status) || next == "" {
@@ -138,21 +138,21 @@ func (p *Poster) followRedirects(ctx context.Context, c *chain) (*Response, erro
 		}
 		_ = resp.Body.Close()
 		if hops == r.Redirects {
-			return nil, p.newError(to.String(), fmt.Errorf("redirected more than %d times", r.Redirects), true)
+			return nil, c.newError(to.String(), fmt.Errorf("redirected more than %d times", r.Redirects), true)
 		}
-		c.cookies.storeCookies(to, resp.Header)
-		if to, err = p.resolveRedirect(to, next); err != nil {
-			return nil, p.newError(resp.URL.String(), fmt.Errorf("follow redirect: %w", err), true)
+		ch.cookies.storeCookies(to, resp.Header)
+		if to, err = c.resolveRedirect(to, next); err != nil {
+			return nil, c.newError(resp.URL.String(), fmt.Errorf("follow redirect: %w", err), true)
 		}
 	}
 }
 
 // buildHeader returns the headers for the URL to. They include the target's headers and credentials only if trusted is
 // true.
-func (c *chain) buildHeader(to *url.URL, trusted bool) (http.Header, error) {
-	r, header := &c.request, http.Header{}
+func (ch *chain) buildHeader(to *url.URL, trusted bool) (http.Header, error) {
+	r, header := &ch.request, http.Header{}
 	if trusted {
-		maps.Copy(header, c.credentials)
+		maps.Copy(header, ch.credentials)
 	}
 	maps.Copy(header, r.Header)
 	if trusted && r.FillHeader != nil {
@@ -165,16 +165,16 @@ func (c *chain) buildHeader(to *url.URL, trusted bool) (http.Header, error) {
 			header[name] = values
 		}
 	}
-	c.cookies.addCookies(to, header)
+	ch.cookies.addCookies(to, header)
 	return header, nil
 }
 
-// fetchOnce sends the request of c to the URL to, without following redirects. See chain.buildHeader for trusted.
-func (p *Poster) fetchOnce(ctx context.Context, c *chain, to *url.URL, trusted bool) (*Response, error) {
-	r := &c.request
-	header, err := c.buildHeader(to, trusted)
+// fetchOnce sends the request of ch to the URL to, without following redirects. See chain.buildHeader for trusted.
+func (c *Client) fetchOnce(ctx context.Context, ch *chain, to *url.URL, trusted bool) (*Response, error) {
+	r := &ch.request
+	header, err := ch.buildHeader(to, trusted)
 	if err != nil {
-		return nil, p.newError(to.String(), err, false)
+		return nil, c.newError(to.String(), err, false)
 	}
 	var resp *http.Response
 	var last *exchange
@@ -186,7 +186,7 @@ func (p *Poster) fetchOnce(ctx context.Context, c *chain, to *url.URL, trusted b
 		if resp != nil {
 			last.discard(resp)
 		}
-		next, x, err := p.send(ctx, &send)
+		next, x, err := c.send(ctx, &send)
 		if err != nil {
 			return 0, nil, err
 		}
@@ -194,7 +194,7 @@ func (p *Poster) fetchOnce(ctx context.Context, c *chain, to *url.URL, trusted b
 		return resp.StatusCode, resp.Header, nil
 	}
 	if trusted {
-		err = p.withDigestAuth(&send, try)
+		err = c.withDigestAuth(&send, try)
 	} else {
 		_, _, err = try()
 	}
@@ -203,7 +203,7 @@ func (p *Poster) fetchOnce(ctx context.Context, c *chain, to *url.URL, trusted b
 	}
 	if resp.StatusCode == http.StatusSwitchingProtocols {
 		last.discard(resp)
-		return nil, p.newError(to.String(), errors.New("unexpected response 101 Switching Protocols"), true)
+		return nil, c.newError(to.String(), errors.New("unexpected response 101 Switching Protocols"), true)
 	}
 	body := &cancelingBody{ReadCloser: resp.Body, exchange: last}
 	return &Response{Status: resp.StatusCode, Header: resp.Header, Body: body, URL: to, Conn: last.snapshot().conn, Bare: !trusted}, nil

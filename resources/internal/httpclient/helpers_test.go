@@ -41,23 +41,23 @@ func decodeTarget(t *testing.T, url, fields string) *Target {
 	return &to.Target
 }
 
-// open returns a Poster that may connect to this machine.
-func open(t *testing.T, url, fields string, n egress.Network) *Poster {
+// open returns a Client that may connect to this machine.
+func open(t *testing.T, url, fields string, n egress.Network) *Client {
 	t.Helper()
 	return openInRun(t, newCache(t.Context(), t), url, fields, n)
 }
 
 // openInRun is open for the run that owns cache.
-func openInRun(t *testing.T, cache *tokens.Cache, url, fields string, n egress.Network) *Poster {
+func openInRun(t *testing.T, cache *tokens.Cache, url, fields string, n egress.Network) *Client {
 	t.Helper()
-	clients := NewClients(&egress.Guard{AllowLoopback: true}, nil)
-	t.Cleanup(clients.Close)
-	return clients.Open(decodeTarget(t, url, fields), n, 0, cache)
+	pools := NewPools(&egress.Guard{AllowLoopback: true}, nil)
+	t.Cleanup(pools.Close)
+	return pools.Open(decodeTarget(t, url, fields), n, 0, cache)
 }
 
 // postHello posts a small message.
-func (p *Poster) postHello(ctx context.Context) (*Answer, error) {
-	return p.Post(ctx, Message{ID: "m1", Header: http.Header{}, Body: []byte("hello")})
+func (c *Client) postHello(ctx context.Context) (*BufferedResponse, error) {
+	return c.Post(ctx, Message{ID: "m1", Header: http.Header{}, Body: []byte("hello")})
 }
 
 // server records the requests that it receives, with their bodies.

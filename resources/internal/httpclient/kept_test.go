@@ -19,9 +19,9 @@ import (
 func TestSteadyPollKeepsItsConn(t *testing.T) {
 	for _, path := range []string{"/", "/slow"} {
 		synctest.Test(t, func(t *testing.T) {
-			s, p := openBehindNAT(t, "")
+			s, c := openBehindNAT(t, "")
 			for range 5 {
-				if err := (caller{call: fetchWith(true)}).callWithin(t, time.Hour, p, path); err != nil {
+				if err := (caller{call: fetchWith(true)}).callWithin(t, time.Hour, c, path); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(66 * time.Second)
@@ -54,15 +54,15 @@ func (c *countingServer) start(t *testing.T, handler http.HandlerFunc) string {
 }
 
 func TestKeptConnsAreBounded(t *testing.T) {
-	clients := NewClients(&egress.Guard{AllowLoopback: true}, nil)
-	defer clients.Close()
-	clients.kept.maxGrowth = 3
+	pools := NewPools(&egress.Guard{AllowLoopback: true}, nil)
+	defer pools.Close()
+	pools.kept.maxGrowth = 3
 	var servers countingServer
-	p := clients.Open(decodeTarget(t, "http://127.0.0.1", ""), egress.Network{AllowHTTP: true}, 0, newCache(t.Context(), t))
+	c := pools.Open(decodeTarget(t, "http://127.0.0.1", ""), egress.Network{AllowHTTP: true}, 0, newCache(t.Context(), t))
 	for i := range 10 {
 		url := servers.start(t, respondOK)
 		for range 2 {
-			if err := fetchWith(true)(t.Context(), p, url); err != nil {
+			if err := fetchWith(true)(t.Context(), c, url); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -71,7 +71,7 @@ func TestKeptConnsAreBounded(t *testing.T) {
 	if n := servers.accepted.Load(); n > 13 {
 		t.Errorf("%d connections for 10 servers; want each used twice, except up to 3 that have exceeded the bound", n)
 	}
-	clients.CloseKept()
+	pools.CloseKept()
 	wait.Until(t, "the last connections to close", func() bool { return servers.open.Load() == 0 })
 }
 
@@ -94,12 +94,12 @@ func TestPollIsRepeatedIfItsKeptConnCloses(t *testing.T) {
 				panic(http.ErrAbortHandler)
 			}
 		})
-		p := open(t, url, "", egress.Network{})
-		p.pool.streams.IdleConnTimeout = time.Hour
+		c := open(t, url, "", egress.Network{})
+		c.pool.streams.IdleConnTimeout = time.Hour
 		var err error
 		for range 2 {
 			var resp *Response
-			if resp, err = p.Fetch(t.Context(), Request{Method: http.MethodPost, URL: url, Body: []byte("query"), Finite: test.finite}); err == nil {
+			if resp, err = c.Fetch(t.Context(), Request{Method: http.MethodPost, URL: url, Body: []byte("query"), Finite: test.finite}); err == nil {
 				_ = resp.Body.Close()
 			}
 		}

@@ -23,7 +23,7 @@ const (
 )
 
 // chooseLead returns the lead of a caller with the history h, which is usual unless its last request went unanswered.
-func chooseLead(h *limit.History, usual time.Duration) time.Duration {
+func chooseLead(h *limit.AttemptHistory, usual time.Duration) time.Duration {
 	switch h.CountUnanswered() {
 	case 0:
 		return usual
@@ -44,7 +44,7 @@ func newHostLimiters() *hostLimiters {
 	return h
 }
 
-func (h *hostLimiters) choose(history *limit.History) *connLimiter {
+func (h *hostLimiters) choose(history *limit.AttemptHistory) *connLimiter {
 	if history.CountUnanswered() > 0 {
 		return &h.retries
 	}

@@ -19,24 +19,24 @@ import (
 )
 
 // newFullLimiter returns a limiter whose window is fully open and grants nothing by itself, with n callers.
-func newFullLimiter(free, n int) (*connLimiter, []*Places) {
+func newFullLimiter(free, n int) (*connLimiter, []*ReservedSlots) {
 	h := &hostLimiters{usual: connLimiter{window: limit.NewWindow(maxConns, maxConns, func(bool) {}), used: maxConns - free}}
 	return &h.usual, newCallers(h, n)
 }
 
-func newCallers(h *hostLimiters, n int) []*Places {
-	all := make([]*Places, n)
+func newCallers(h *hostLimiters, n int) []*ReservedSlots {
+	all := make([]*ReservedSlots, n)
 	for i := range all {
-		all[i] = newPlaces(h, &limit.History{})
+		all[i] = newReservedSlots(h, &limit.AttemptHistory{})
 	}
 	return all
 }
 
 // tryCollect reports whether the pending request has been granted, and if so counts its slots.
-func (p *Places) tryCollect() bool {
+func (s *ReservedSlots) tryCollect() bool {
 	select {
-	case <-p.Come():
-		p.Came()
+	case <-s.Granted():
+		s.TakeGranted()
 		return true
 	default:
 		return false
@@ -45,19 +45,19 @@ func (p *Places) tryCollect() bool {
 
 // A request for several slots is granted as a whole, and a later, smaller request does not overtake it.
 func TestSlotsAreGrantedTogether(t *testing.T) {
-	c, p := newFullLimiter(0, 2)
-	if p[0].Ask(4) || p[1].Ask(1) {
+	c, slots := newFullLimiter(0, 2)
+	if slots[0].Request(4) || slots[1].Request(1) {
 		t.Fatal("there is more room than connections")
 	}
 	for range 3 {
-		if c.release(1); p[0].tryCollect() || p[1].tryCollect() {
-			t.Fatalf("%d and %d came before there were four", p[0].Count(), p[1].Count())
+		if c.release(1); slots[0].tryCollect() || slots[1].tryCollect() {
+			t.Fatalf("%d and %d came before there were four", slots[0].Count(), slots[1].Count())
 		}
 	}
-	if c.release(1); !p[0].tryCollect() || p[0].Count() != 4 || p[1].tryCollect() {
-		t.Errorf("%d and %d came of four; want all for the first", p[0].Count(), p[1].Count())
+	if c.release(1); !slots[0].tryCollect() || slots[0].Count() != 4 || slots[1].tryCollect() {
+		t.Errorf("%d and %d came of four; want all for the first", slots[0].Count(), slots[1].Count())
 	}
-	if p[0].Keep(3); !p[1].tryCollect() {
+	if slots[0].Keep(3); !slots[1].tryCollect() {
 		t.Error("the second caller did not get the slots that the first released")
 	}
 }
@@ -65,22 +65,22 @@ func TestSlotsAreGrantedTogether(t *testing.T) {
 // A busy caller keeps its slots for a time slice, but yields immediately to a caller that has had none.
 func TestSlotsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, p := newFullLimiter(1, 3)
-		if !p[0].Ask(1) || p[1].Ask(1) {
+		_, slots := newFullLimiter(1, 3)
+		if !slots[0].Request(1) || slots[1].Request(1) {
 			t.Fatal("want one place for the first")
 		}
-		if p[0].Share(0); !p[1].tryCollect() || p[0].Ask(1) {
+		if slots[0].Share(0); !slots[1].tryCollect() || slots[0].Request(1) {
 			t.Fatal("the first did not let the second have its turn")
 		}
-		if p[1].Share(0); p[1].Count() != 1 {
+		if slots[1].Share(0); slots[1].Count() != 1 {
 			t.Error("the second has let the first go again before its time slice was over")
 		}
-		p[2].Ask(1)
-		if p[1].Share(0); !p[2].tryCollect() || p[0].tryCollect() {
+		slots[2].Request(1)
+		if slots[1].Share(0); !slots[2].tryCollect() || slots[0].tryCollect() {
 			t.Error("the third, who has had no place, did not come before the first")
 		}
 		time.Sleep(timeSlice + 1)
-		if p[2].Share(0); !p[0].tryCollect() {
+		if slots[2].Share(0); !slots[0].tryCollect() {
 			t.Error("the third keeps its place from the first for more than a time slice")
 		}
 	})
@@ -89,14 +89,14 @@ func TestSlotsAreShared(t *testing.T) {
 // A busy caller is not starved by a stream of new callers.
 func TestBusyCallerIsNotStarved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, p := newFullLimiter(1, 3)
-		p[0].Ask(1)
-		p[1].Ask(1)
-		p[0].Share(0)
-		p[0].Ask(1)
+		c, slots := newFullLimiter(1, 3)
+		slots[0].Request(1)
+		slots[1].Request(1)
+		slots[0].Share(0)
+		slots[0].Request(1)
 		time.Sleep(firstLead + 1)
-		p[2].Ask(1)
-		if c.release(1); !p[0].tryCollect() || p[2].tryCollect() {
+		slots[2].Request(1)
+		if c.release(1); !slots[0].tryCollect() || slots[2].tryCollect() {
 			t.Error("who came much later has gone first")
 		}
 	})
@@ -104,11 +104,11 @@ func TestBusyCallerIsNotStarved(t *testing.T) {
 
 // Close releases all slots, including those that were granted but not yet counted.
 func TestCloseReleasesAllSlots(t *testing.T) {
-	c, p := newFullLimiter(0, 2)
-	p[0].Ask(1)
-	p[1].Ask(1)
+	c, slots := newFullLimiter(0, 2)
+	slots[0].Request(1)
+	slots[1].Request(1)
 	c.release(1)
-	for _, each := range p {
+	for _, each := range slots {
 		each.Close()
 	}
 	if c.used != maxConns-1 || c.priority.Len()+c.regular.Len() > 0 {
@@ -116,20 +116,20 @@ func TestCloseReleasesAllSlots(t *testing.T) {
 	}
 }
 
-// A Poster with many requests to a saturated host does not delay the first request of another Poster.
+// A Client with many requests to a saturated host does not delay the first request of another Client.
 func TestOneOfManyWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newFullLimiter(0, 0)
 		var order []string
-		enter := func(name string, p *Poster, ctx context.Context) {
+		enter := func(name string, client *Client, ctx context.Context) {
 			go func() {
-				if p.acquireSlot(ctx, c) == nil {
+				if client.acquireSlot(ctx, c) == nil {
 					order = append(order, name)
 				}
 			}()
 			synctest.Wait()
 		}
-		many, one := &Poster{limiterGate: make(chan struct{}, 1)}, &Poster{limiterGate: make(chan struct{}, 1)}
+		many, one := &Client{limiterGate: make(chan struct{}, 1)}, &Client{limiterGate: make(chan struct{}, 1)}
 		ctx, cancel := context.WithCancel(t.Context())
 		enter("given up", many, ctx)
 		cancel()
@@ -150,16 +150,16 @@ func TestOneOfManyWaits(t *testing.T) {
 // The requests of one caller, which may all hang, leave room for the first request of others.
 func TestOneCallerDoesNotFillTheWindow(t *testing.T) {
 	h := &hostLimiters{usual: connLimiter{window: limit.NewWindow(firstConns, maxConns, func(bool) {})}}
-	p := newCallers(h, 1+firstConns/4)
-	for p[0].Ask(maxSlotsPerGrant) && p[0].Count() < maxConns {
+	slots := newCallers(h, 1+firstConns/4)
+	for slots[0].Request(maxSlotsPerGrant) && slots[0].Count() < maxConns {
 		continue
 	}
-	for i, other := range p[1:] {
-		if !other.Ask(4) {
-			t.Fatalf("want a slot for caller %d, got none beside the %d of the first", i+1, p[0].Count())
+	for i, other := range slots[1:] {
+		if !other.Request(4) {
+			t.Fatalf("want a slot for caller %d, got none beside the %d of the first", i+1, slots[0].Count())
 		}
 	}
-	if newPlaces(h, nil).Ask(1) {
+	if newReservedSlots(h, nil).Request(1) {
 		t.Errorf("want at most %d slots in use, got %d", firstConns, h.usual.used)
 	}
 }
@@ -170,14 +170,14 @@ func TestCallerMovesToTheRetries(t *testing.T) {
 		h := newHostLimiters()
 		callers := newCallers(h, 12)
 		var turns []*limit.Turn
-		for _, p := range callers {
-			p.Ask(4)
-			turns = append(turns, h.usual.window.Track(limit.WithTimeout(t.Context(), time.Second, nil), p.history))
+		for _, slots := range callers {
+			slots.Request(4)
+			turns = append(turns, h.usual.window.Track(limit.WithTimeout(t.Context(), time.Second, nil), slots.history))
 		}
 		time.Sleep(time.Second)
-		for i, p := range callers {
+		for i, slots := range callers {
 			turns[i].End(false)
-			p.Share(0)
+			slots.Share(0)
 		}
 		if size := h.retries.window.Size(); h.usual.used != 0 || h.retries.used != size {
 			t.Errorf("want no usual slot in use and %d for retries, got %d and %d", size, h.usual.used, h.retries.used)
@@ -190,14 +190,14 @@ func TestCallerMovesToTheRetries(t *testing.T) {
 
 // A probe goes to a caller without slots, also if it still had one when it asked.
 func TestProbeGoesToACallerWithoutSlots(t *testing.T) {
-	c, p := newFullLimiter(2, 2)
-	healthy, hanging := p[0], p[1]
-	for _, caller := range []*Places{healthy, hanging, hanging, healthy} {
-		caller.Ask(1)
+	c, slots := newFullLimiter(2, 2)
+	healthy, hanging := slots[0], slots[1]
+	for _, caller := range []*ReservedSlots{healthy, hanging, hanging, healthy} {
+		caller.Request(1)
 	}
 	healthy.Keep(0)
 	hanging.tryCollect()
-	hanging.Ask(1)
+	hanging.Request(1)
 	if c.grantNewest(true); !healthy.tryCollect() || hanging.tryCollect() {
 		t.Errorf("want 1 slot for the healthy caller and 2 for the other, got %d and %d", healthy.Count(), hanging.Count())
 	}
@@ -231,7 +231,7 @@ func TestCallerAmongHangingOnesWaitsForSeconds(t *testing.T) {
 
 // A request that waits for its login holds no slot at the receiver.
 func TestLoginHoldsNoSlot(t *testing.T) {
-	var p atomic.Pointer[Poster]
+	var p atomic.Pointer[Client]
 	used := make(chan int, 2)
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		c := &p.Load().limiters().usual

@@ -61,8 +61,8 @@ func (l *login) check(n *egress.Network) error {
 	return errors.Join(
 		l.Request.Check("auth.", false, n.CheckURL),
 		placeholder.Check("auth.body", l.Body, l.Secrets),
-		specs.WrongIf(l.Method == http.MethodGet && len(l.Body) > 0, "auth.body", `is set, but method "GET" has no body`),
-		specs.WrongIf(l.Token.Empty(), "auth.token", `is missing; set an expression that extracts it from the response, such as "data.access_token", or "cookies" with the header Cookie`),
+		specs.InvalidIf(l.Method == http.MethodGet && len(l.Body) > 0, "auth.body", `is set, but method "GET" has no body`),
+		specs.InvalidIf(l.Token.Empty(), "auth.token", `is missing; set an expression that extracts it from the response, such as "data.access_token", or "cookies" with the header Cookie`),
 		checkTokenHeader(l.Header),
 		placeholder.CheckToken("auth.body", l.Body, false),
 	)
@@ -109,8 +109,8 @@ func replaceRefreshToken(text, current string) (found, replaced string) {
 
 // buildRequest returns the login request and the configured refresh token, if there is one. Unless current is empty,
 // the request has it in place of that token. Without a Content-Type in the spec, the body is JSON or else a form.
-func (l *login) buildRequest(p *Poster, current string) (r *request, configured string, err error) {
-	filler := placeholder.Filler[loginEnv]{Values: loginEnv{Time: time.Now()}, Secrets: l.Secrets, Hidden: p.tokens.Secrets}
+func (l *login) buildRequest(c *Client, current string) (r *request, configured string, err error) {
+	filler := placeholder.Filler[loginEnv]{Values: loginEnv{Time: time.Now()}, Secrets: l.Secrets, Hidden: c.tokens.Secrets}
 	r = &request{method: l.Method}
 	r.header, err = l.Headers.Read(1)
 	if err != nil {
@@ -183,38 +183,38 @@ func (l *login) fillRequest(r *request, filler placeholder.Filler[loginEnv]) err
 }
 
 // prepareLogin returns the callback and the configured refresh token with which the token cache logs in.
-func (l *login) prepareLogin(p *Poster) (tokens.Login, error) {
-	_, configured, err := l.buildRequest(p, "")
+func (l *login) prepareLogin(c *Client) (tokens.Login, error) {
+	_, configured, err := l.buildRequest(c, "")
 	return tokens.Login{
 		RefreshToken: configured,
 		Request: func(ctx context.Context, current string) (tokens.Grant, error) {
-			return l.requestToken(ctx, p, current)
+			return l.requestToken(ctx, c, current)
 		},
 	}, err
 }
 
 // requestToken logs in. The grant has the response's refresh token even if auth.token finds nothing.
-func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string) (grant tokens.Grant, err error) {
-	r, configured, err := l.buildRequest(p, refreshToken)
+func (l *login) requestToken(ctx context.Context, c *Client, refreshToken string) (grant tokens.Grant, err error) {
+	r, configured, err := l.buildRequest(c, refreshToken)
 	if err != nil {
 		return grant, err
 	}
 	r.isRefresh = refreshToken != ""
 	if r.isRefresh {
-		p.tokens.Secrets.Add([2]string{p.target.Auth.settingsHash, "refresh"}, refreshToken)
+		c.tokens.Secrets.Add([2]string{c.target.Auth.settingsHash, "refresh"}, refreshToken)
 	}
-	r.hasClient = r.isRefresh && (p.target.TLS.CertFile != "" || r.namesClient())
+	r.hasClient = r.isRefresh && (c.target.TLS.CertFile != "" || r.namesClient())
 	r.needsBody = r.isRefresh || l.Token.Uses("data")
-	answer, err := l.sendRequest(ctx, p, r)
+	resp, err := l.sendRequest(ctx, c, r)
 	if failed, ok := errors.AsType[*Error](err); ok {
 		failed.URL = httpx.RedactURL(l.URL.Outline) // do knows only the target's secrets
 	}
 	if err != nil {
 		return grant, fmt.Errorf("log in: %w", err)
 	}
-	accepted := answer.Status/100 == 2 || answer.Status == http.StatusFound || answer.Status == http.StatusSeeOther
+	accepted := resp.Status/100 == 2 || resp.Status == http.StatusFound || resp.Status == http.StatusSeeOther
 	if accepted {
-		if grant = l.readGrant(answer); isUsableToken(grant.AccessToken) {
+		if grant = l.readGrant(resp); isUsableToken(grant.AccessToken) {
 			grant.HasRefreshToken = hasRefreshToken(grant.AccessToken, configured, refreshToken, grant.RefreshToken)
 			return grant, nil
 		}
@@ -224,8 +224,8 @@ func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string
 		value, _ := secret.Written()
 		secrets = append(secrets, value)
 	}
-	grant.Status = answer.Status
-	grant.RetryAfter, err = p.explainFailure("auth.url", r, answer, secrets)
+	grant.Status = resp.Status
+	grant.RetryAfter, err = c.explainFailure("auth.url", r, resp, secrets)
 	if accepted && !tokens.IsRejection(err) {
 		err = fmt.Errorf("%w, but auth.token finds no string in the response; either the login failed or auth.token is wrong", err)
 	}
@@ -237,29 +237,29 @@ const maxLoginRedirects = 5
 
 // sendRequest sends the login request, and follows redirects within its origin until auth.token finds a token. It
 // returns the last response, with the cookies of all. A refresh follows none, because its token may be sent only once.
-func (l *login) sendRequest(ctx context.Context, p *Poster, first *request) (*Answer, error) {
-	cookies := cookieChain{hidden: p.tokens.Secrets}
+func (l *login) sendRequest(ctx context.Context, c *Client, first *request) (*BufferedResponse, error) {
+	cookies := cookieChain{hidden: c.tokens.Secrets}
 	var setCookies []string
 	for r, hops := first, 0; ; hops++ {
-		a, err := p.do(ctx, r)
+		resp, err := c.do(ctx, r)
 		if err != nil {
 			return nil, err
 		}
 		from, _ := url.Parse(r.url) // the request has parsed it
-		own := a.Header.Clone()
+		own := resp.Header.Clone()
 		if setCookies = append(setCookies, own["Set-Cookie"]...); setCookies != nil {
-			a.Header["Set-Cookie"] = setCookies
+			resp.Header["Set-Cookie"] = setCookies
 		}
-		to := findLocation(from, a.Status, a.Header)
+		to := findLocation(from, resp.Status, resp.Header)
 		if to == nil || !SameOrigin(from, to) || r.isRefresh || hops == maxLoginRedirects {
-			return a, nil
+			return resp, nil
 		}
 		next := &request{method: r.method, url: to.String(), header: first.header.Clone(), body: r.body, needsBody: r.needsBody}
-		if a.Status != http.StatusTemporaryRedirect && a.Status != http.StatusPermanentRedirect {
+		if resp.Status != http.StatusTemporaryRedirect && resp.Status != http.StatusPermanentRedirect {
 			// A failed login leads back to its form, which may set the cookie of an anonymous session.
-			losesBody := a.Status == http.StatusMovedPermanently && l.Method != http.MethodGet
-			if losesBody || to.Path == from.Path || isUsableToken(l.readGrant(a).AccessToken) {
-				return a, nil
+			losesBody := resp.Status == http.StatusMovedPermanently && l.Method != http.MethodGet
+			if losesBody || to.Path == from.Path || isUsableToken(l.readGrant(resp).AccessToken) {
+				return resp, nil
 			}
 			next.method, next.body = http.MethodGet, nil
 			next.header.Del("Content-Type")
@@ -271,8 +271,8 @@ func (l *login) sendRequest(ctx context.Context, p *Poster, first *request) (*An
 }
 
 // readGrant extracts the access token, the refresh token and their lifetimes from a login response.
-func (l *login) readGrant(a *Answer) tokens.Grant {
-	fields, limit := parseFields(a.Body), maxLifetime
+func (l *login) readGrant(resp *BufferedResponse) tokens.Grant {
+	fields, limit := parseFields(resp.Body), maxLifetime
 	if l.hasLifetime {
 		limit = time.Duration(l.Life)
 	}
@@ -288,7 +288,7 @@ func (l *login) readGrant(a *Answer) tokens.Grant {
 		text, _ := value.(string)
 		grant.RefreshToken = cmp.Or(grant.RefreshToken, text)
 	}
-	if found, err := l.Token.Eval(loginResponseEnv{expr.ParseData(a.Body), httpx.FlattenHeader(a.Header), joinCookies(a.Header)}); err == nil {
+	if found, err := l.Token.Eval(loginResponseEnv{expr.ParseData(resp.Body), httpx.FlattenHeader(resp.Header), joinCookies(resp.Header)}); err == nil {
 		grant.AccessToken, _ = found.(string)
 		var compact bytes.Buffer
 		if strings.Contains(grant.AccessToken, "\n") && json.Compact(&compact, []byte(grant.AccessToken)) == nil { // toJSON indents

@@ -15,9 +15,9 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/egress"
 )
 
-// serveSessions returns a Poster that logs in at /session of a new server, which issues token-1, token-2 and so on. Its
+// serveSessions returns a Client that logs in at /session of a new server, which issues token-1, token-2 and so on. Its
 // other paths are left to handler.
-func serveSessions(t *testing.T, fields string, handler http.HandlerFunc) (_ *Poster, logins *atomic.Int64) {
+func serveSessions(t *testing.T, fields string, handler http.HandlerFunc) (_ *Client, logins *atomic.Int64) {
 	t.Helper()
 	logins = &atomic.Int64{}
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -31,8 +31,8 @@ func serveSessions(t *testing.T, fields string, handler http.HandlerFunc) (_ *Po
 }
 
 // fetchText returns the body at the target's URL, or the error.
-func (p *Poster) fetchText(ctx context.Context) string {
-	resp, err := p.Fetch(ctx, Request{Method: http.MethodGet, URL: p.target.Description.Outline(), Redirects: 5})
+func (c *Client) fetchText(ctx context.Context) string {
+	resp, err := c.Fetch(ctx, Request{Method: http.MethodGet, URL: c.target.Description.Outline(), Redirects: 5})
 	if err != nil {
 		return err.Error()
 	}
@@ -54,7 +54,7 @@ func TestRedirectToTheLoginRenewsTheSession(t *testing.T) {
 		"/v2/data": followed, "/reports/last-login": followed, "/login/2026.json": followed, "/list?sort=login&from=/login": followed,
 		"/data/": loginForm, "/cut": "unexpected EOF",
 	} {
-		p, _ := serveSessions(t, "", func(w http.ResponseWriter, r *http.Request) {
+		c, _ := serveSessions(t, "", func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Type", "text/html")
 			switch to := r.RequestURI; {
 			case r.Header.Get("Authorization") != "Bearer token-1":
@@ -75,16 +75,16 @@ func TestRedirectToTheLoginRenewsTheSession(t *testing.T) {
 				fmt.Fprint(w, followed)
 			}
 		})
-		if got := p.fetchText(t.Context()); got != want {
+		if got := c.fetchText(t.Context()); got != want {
 			t.Errorf("after a redirect to %s: got %q, want %q", location, got, want)
 		}
 	}
 }
 
 func TestLoginsOnSuspicionAreLimited(t *testing.T) {
-	p, logins := serveSessions(t, "", http.RedirectHandler("/login?ticket=hush", http.StatusFound).ServeHTTP)
+	c, logins := serveSessions(t, "", http.RedirectHandler("/login?ticket=hush", http.StatusFound).ServeHTTP)
 	for range 4 {
-		if got := p.fetchText(t.Context()); !strings.Contains(got, "redirected to the login page") || strings.Contains(got, "hush") {
+		if got := c.fetchText(t.Context()); !strings.Contains(got, "redirected to the login page") || strings.Contains(got, "hush") {
 			t.Errorf("got %q; want an error that names the login page without its query", got)
 		}
 	}
@@ -104,15 +104,15 @@ func TestDeliveryAfterTheEndOfASession(t *testing.T) {
 		{"status < 400", "/thanks", true},
 		{"headers.location == '/login'", "/login", true},
 	} {
-		p, logins := serveSessions(t, `, "success": "`+c.success+`"`, func(w http.ResponseWriter, r *http.Request) {
+		client, logins := serveSessions(t, `, "success": "`+c.success+`"`, func(w http.ResponseWriter, r *http.Request) {
 			if c.location != "" {
 				http.Redirect(w, r, c.location, http.StatusSeeOther)
 			}
 			fmt.Fprint(w, `{"ok": false}`)
 		})
 		for range 3 {
-			if a, err := p.postHello(t.Context()); err != nil || a.Accepted != c.accepted {
-				t.Fatalf("%+v: got %+v, %v", c, a, err)
+			if resp, err := client.postHello(t.Context()); err != nil || resp.Accepted != c.accepted {
+				t.Fatalf("%+v: got %+v, %v", c, resp, err)
 			}
 		}
 		if got, want := logins.Load(), map[bool]int64{true: 1, false: 2}[c.accepted]; got != want {

@@ -29,12 +29,12 @@ func TestLoginWithSignedAssertion(t *testing.T) {
 		t.Fatal(err)
 	}
 	issuer, api := serve(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"access_token": "granted"}`) }), serve(t, respondOK)
-	p := open(t, api.URL, `, "auth": {"type": "login", "url": "`+issuer.URL+`/token?at=${time.UnixNano()}", "token": "data.access_token",
+	c := open(t, api.URL, `, "auth": {"type": "login", "url": "`+issuer.URL+`/token?at=${time.UnixNano()}", "token": "data.access_token",
 		"secrets": {"account": {"from_file": `+strconv.Quote(file)+`}},
 		"headers": {"Proof": "${time.UnixNano()} ${sha256(request.body, 'hex')}"},
 		"body": "assertion=${jwt(fromJSON(secret.account).private_key, {sub: string(time.UnixNano()), exp: time.Unix() + 3600})}"}`, egress.Network{})
 	for range 2 {
-		if _, err := p.postHello(t.Context()); err != nil {
+		if _, err := c.postHello(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -73,9 +73,9 @@ func TestLoginByGET(t *testing.T) {
 		}
 		fmt.Fprintf(w, `{"token": "%s-%s-%d%s"}`, r.Method, r.URL.Query().Get("key"), r.ContentLength, r.Header.Get("Content-Type"))
 	})
-	p := open(t, api.URL, `, "auth": {"type": "login", "method": "GET", "url": "`+issuer.URL+`/old?key=${secret:key}", "token": "data.token",
+	c := open(t, api.URL, `, "auth": {"type": "login", "method": "GET", "url": "`+issuer.URL+`/old?key=${secret:key}", "token": "data.token",
 		"secrets": {"key": "a&b"}}`, egress.Network{})
-	if _, err := p.postHello(t.Context()); err != nil {
+	if _, err := c.postHello(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if got, want := fmt.Sprint(api.headerValues("Authorization")), "[Bearer GET-a&b-0]"; got != want {

@@ -35,8 +35,8 @@ type oauth2 struct {
 
 func (o *oauth2) check(n *egress.Network) error {
 	return errors.Join(
-		specs.WrongIf(o.ClientID == "", "auth.client_id", "is missing"),
-		specs.WrongIf(o.ClientSecret == specs.Secret{}, "auth.client_secret", "is missing"),
+		specs.InvalidIf(o.ClientID == "", "auth.client_id", "is missing"),
+		specs.InvalidIf(o.ClientSecret == specs.Secret{}, "auth.client_secret", "is missing"),
 		n.CheckURL("auth.token_url", o.TokenURL),
 		checkTokenHeader(o.Header),
 	)
@@ -46,13 +46,13 @@ func (o *oauth2) check(n *egress.Network) error {
 const defaultLifetime = 5 * time.Minute
 
 // prepareLogin reads the client secret and returns the callback with which the token cache requests a token.
-func (o *oauth2) prepareLogin(p *Poster) (tokens.Login, error) {
+func (o *oauth2) prepareLogin(c *Client) (tokens.Login, error) {
 	secret, err := o.ClientSecret.Read()
-	return tokens.Login{Request: func(ctx context.Context, _ string) (tokens.Grant, error) { return o.requestToken(ctx, p, secret) }}, err
+	return tokens.Login{Request: func(ctx context.Context, _ string) (tokens.Grant, error) { return o.requestToken(ctx, c, secret) }}, err
 }
 
 // requestToken calls the token endpoint.
-func (o *oauth2) requestToken(ctx context.Context, p *Poster, secret string) (grant tokens.Grant, err error) {
+func (o *oauth2) requestToken(ctx context.Context, c *Client, secret string) (grant tokens.Grant, err error) {
 	form := url.Values{"grant_type": {"client_credentials"}}
 	if len(o.Scopes) > 0 {
 		form.Set("scope", strings.Join(o.Scopes, " "))
@@ -71,15 +71,15 @@ func (o *oauth2) requestToken(ctx context.Context, p *Poster, secret string) (gr
 		basic.SetBasicAuth(url.QueryEscape(o.ClientID), url.QueryEscape(secret))
 	}
 	r.body = []byte(form.Encode())
-	answer, err := p.do(ctx, &r)
+	resp, err := c.do(ctx, &r)
 	if err != nil {
 		return grant, fmt.Errorf("request a token: %w", err)
 	}
-	fields := parseFields(answer.Body)
+	fields := parseFields(resp.Body)
 	token, _ := fields["access_token"].(string)
-	if answer.Status/100 != 2 || !isUsableToken(token) {
-		grant.RetryAfter, err = p.explainFailure("auth.token_url", &r, answer, []string{secret})
-		if answer.Status/100 == 2 && !tokens.IsRejection(err) {
+	if resp.Status/100 != 2 || !isUsableToken(token) {
+		grant.RetryAfter, err = c.explainFailure("auth.token_url", &r, resp, []string{secret})
+		if resp.Status/100 == 2 && !tokens.IsRejection(err) {
 			err = fmt.Errorf("%w, without an access_token; is it the right URL?", err)
 		}
 		return grant, err

@@ -33,9 +33,9 @@ func checkWithheldRequests(t *testing.T, mode string, http2 bool, body string) {
 	}))
 	s.EnableHTTP2 = http2
 	s.StartTLS()
-	p := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}, "connection": "`+mode+`"`, egress.Network{})
+	c := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}, "connection": "`+mode+`"`, egress.Network{})
 	for _, want := range []error{net.ErrClosed, nil, net.ErrClosed, nil} {
-		_, err := p.Post(t.Context(), Message{Body: []byte(body), BeforeWrite: func() (func(), error) {
+		_, err := c.Post(t.Context(), Message{Body: []byte(body), BeforeWrite: func() (func(), error) {
 			if want != nil {
 				return nil, want
 			}

@@ -48,9 +48,9 @@ func TestFetchFollowsRedirects(t *testing.T) {
 			_, _ = io.WriteString(w, "found")
 		}
 	})
-	p := open(t, home.URL+"/", credentials, allowServers(t, home, other))
+	c := open(t, home.URL+"/", credentials, allowServers(t, home, other))
 	ask := Request{Method: http.MethodGet, URL: home.URL + "/", Header: http.Header{"Accept": {"a/b"}}, Redirects: 3}
-	resp, err := p.Fetch(t.Context(), ask)
+	resp, err := c.Fetch(t.Context(), ask)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func TestFetchFollowsRedirects(t *testing.T) {
 		t.Errorf("Accept %q", sent)
 	}
 	ask.Redirects = 2
-	if _, err = p.Fetch(t.Context(), ask); err == nil || !strings.Contains(err.Error(), "more than 2 times") {
+	if _, err = c.Fetch(t.Context(), ask); err == nil || !strings.Contains(err.Error(), "more than 2 times") {
 		t.Errorf("%v", err)
 	}
 }
@@ -85,7 +85,7 @@ func TestFetchRefusesRedirects(t *testing.T) {
 	})
 	settings := allowServers(t, s)
 	settings.DenyCIDRs = []netip.Prefix{netip.MustParsePrefix("127.0.0.3/32")}
-	p := open(t, s.URL, "", settings)
+	c := open(t, s.URL, "", settings)
 	for location, wantText := range map[string]string{
 		// the redirect is followed, and nothing listens there
 		"http://127.0.0.1:1/x":                   "connection refused",
@@ -98,12 +98,12 @@ func TestFetchRefusesRedirects(t *testing.T) {
 		s.URL + "/loop":                          "more than 5 times",
 	} {
 		to = location
-		_, err := p.Fetch(t.Context(), Request{Method: http.MethodGet, URL: s.URL, Header: http.Header{}, Redirects: 5})
+		_, err := c.Fetch(t.Context(), Request{Method: http.MethodGet, URL: s.URL, Header: http.Header{}, Redirects: 5})
 		if err == nil || !strings.Contains(err.Error(), wantText) {
 			t.Errorf("%s: %v; want %q", location, err, wantText)
 		}
 	}
-	resp, err := p.Fetch(t.Context(), Request{Method: http.MethodPost, URL: s.URL, Header: http.Header{}, Body: []byte("x"), Redirects: 5})
+	resp, err := c.Fetch(t.Context(), Request{Method: http.MethodPost, URL: s.URL, Header: http.Header{}, Body: []byte("x"), Redirects: 5})
 	if err != nil || resp.Status != http.StatusFound {
 		t.Fatalf("%v, %v", resp, err)
 	}
@@ -113,19 +113,19 @@ func TestFetchRefusesRedirects(t *testing.T) {
 // Only a bounded part of a response is read.
 func TestAnswerIsBounded(t *testing.T) {
 	s := serve(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 1<<20)) })
-	a, err := open(t, s.URL, "", egress.Network{}).postHello(t.Context())
-	if err != nil || len(a.Body) != 64<<10 {
-		t.Errorf("%d bytes, %v", len(a.Body), err)
+	resp, err := open(t, s.URL, "", egress.Network{}).postHello(t.Context())
+	if err != nil || len(resp.Body) != 64<<10 {
+		t.Errorf("%d bytes, %v", len(resp.Body), err)
 	}
 }
 
 // A URL that the caller has filled in may contain a message's values, so it is not searched for secrets.
 func TestFilledURLIsSentAsItIs(t *testing.T) {
 	s := serve(t, respondOK)
-	p, to := open(t, s.URL+"/?k=$${secret:k}", `, "secrets": {"k": "sesame"}`, egress.Network{}), s.URL+"/?k=${secret:k}"
-	_, ownErr := p.postHello(t.Context())
-	_, postErr := p.Post(t.Context(), Message{ID: "m1", Fill: fillWith(to), Header: http.Header{}})
-	_, askErr := p.Ask(t.Context(), http.MethodGet, to, http.Header{})
+	c, to := open(t, s.URL+"/?k=$${secret:k}", `, "secrets": {"k": "sesame"}`, egress.Network{}), s.URL+"/?k=${secret:k}"
+	_, ownErr := c.postHello(t.Context())
+	_, postErr := c.Post(t.Context(), Message{ID: "m1", Fill: fillWith(to), Header: http.Header{}})
+	_, askErr := c.Query(t.Context(), http.MethodGet, to, http.Header{})
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := errors.Join(ownErr, postErr, askErr); err != nil || len(s.requests) != 3 {

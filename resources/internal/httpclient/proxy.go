@@ -14,22 +14,22 @@ import (
 
 // sendPlain is send for an http URL behind a proxy. It asks the proxy to forward the request, as curl does. Only a
 // message that the proxy might repeat goes through a tunnel, unless the proxy denies that before anything is sent.
-func (p *Poster) sendPlain(ctx context.Context, r *request) (*http.Response, *exchange, error) {
+func (c *Client) sendPlain(ctx context.Context, r *request) (*http.Response, *exchange, error) {
 	server := httpx.HostOf(r.url)
-	if _, denied := p.pool.tunnelDenied.Load(server); !denied && r.mayBeRepeatedByProxy() {
-		resp, x, err := p.sendOn(ctx, p.pool, r)
+	if _, denied := c.pool.tunnelDenied.Load(server); !denied && r.mayBeRepeatedByProxy() {
+		resp, x, err := c.sendOn(ctx, c.pool, r)
 		if status, ok := errors.AsType[httpx.ProxyStatusError](err); !ok || !slices.Contains(refusalStatuses, int(status)) {
 			return resp, x, err
 		}
-		p.pool.tunnelDenied.Store(server, true)
+		c.pool.tunnelDenied.Store(server, true)
 	}
-	resp, x, err := p.forward(ctx, r)
+	resp, x, err := c.forward(ctx, r)
 	if err != nil {
 		return nil, nil, err
 	}
 	if sent, err := readProxyError(resp); err != nil {
 		x.discard(resp)
-		return nil, nil, p.newError(r.url, err, sent && x.snapshot().sent)
+		return nil, nil, c.newError(r.url, err, sent && x.snapshot().sent)
 	}
 	return resp, x, nil
 }
@@ -44,20 +44,20 @@ func (r *request) mayBeRepeatedByProxy() bool {
 }
 
 // forward sends r to the proxy, with the proxy's credentials. It leaves r unchanged.
-func (p *Poster) forward(ctx context.Context, r *request) (*http.Response, *exchange, error) {
+func (c *Client) forward(ctx context.Context, r *request) (*http.Response, *exchange, error) {
 	forwarded := *r
 	forwarded.header = r.header.Clone()
 	if forwarded.header["Cache-Control"] == nil { // a cached response would hide changes from a poll, or replace a delivery
 		forwarded.header.Set("Cache-Control", "no-cache, no-store")
 	}
-	proxy, err := url.Parse(p.network.Proxy)
+	proxy, err := url.Parse(c.network.Proxy)
 	if err == nil {
-		err = httpx.SetProxyAuthorization(forwarded.header, proxy.User, p.network.ProxyPassword.Read)
+		err = httpx.SetProxyAuthorization(forwarded.header, proxy.User, c.network.ProxyPassword.Read)
 	}
 	if err != nil {
-		return nil, nil, p.newError(r.url, fmt.Errorf("forward through network.proxy: %w", err), false)
+		return nil, nil, c.newError(r.url, fmt.Errorf("forward through network.proxy: %w", err), false)
 	}
-	return p.sendOn(ctx, p.forwarding, &forwarded)
+	return c.sendOn(ctx, c.forwarding, &forwarded)
 }
 
 // useAbsoluteForm makes net/http write all of u into the request line (RFC 9112, section 3.2.2). Unlike
@@ -83,5 +83,5 @@ func readProxyError(resp *http.Response) (sent bool, err error) {
 	default:
 		sent = status >= http.StatusInternalServerError || name == "ERR_TOO_BIG" // with a 403, the response was too big
 	}
-	return sent, fmt.Errorf("forward through network.proxy%s: %w", httpx.Said([]byte(name)), httpx.ProxyStatusError(status))
+	return sent, fmt.Errorf("forward through network.proxy%s: %w", httpx.FormatServerMessage([]byte(name)), httpx.ProxyStatusError(status))
 }

@@ -108,8 +108,8 @@ func TestProxy(t *testing.T) {
 	t.Cleanup(secure.Close)
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, secure.URL, http.StatusFound) })
 	through := startProxy(t, established, passOn)
-	p := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}`, through.network)
-	resp, err := p.Fetch(t.Context(), Request{Method: http.MethodGet, URL: s.URL + "/a%2Fb?c=d", Redirects: 1})
+	c := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}`, through.network)
+	resp, err := c.Fetch(t.Context(), Request{Method: http.MethodGet, URL: s.URL + "/a%2Fb?c=d", Redirects: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,11 +137,11 @@ func TestAbsoluteForm(t *testing.T) {
 func TestMessageWithoutABodyPrefersATunnel(t *testing.T) {
 	for toConnect, want := range map[string]int{established: 0, formatResponse(http.StatusForbidden): 2} {
 		through := startProxy(t, toConnect, formatResponse(http.StatusOK))
-		p := open(t, serve(t, respondOK).URL, "", through.network)
-		p.target.Method = http.MethodPut
+		c := open(t, serve(t, respondOK).URL, "", through.network)
+		c.target.Method = http.MethodPut
 		for _, body := range []string{"hello", "", ""} {
-			if a, err := p.Post(t.Context(), Message{Body: []byte(body)}); err != nil || !a.Accepted {
-				t.Fatalf("got %+v, %v; want the message accepted", a, err)
+			if resp, err := c.Post(t.Context(), Message{Body: []byte(body)}); err != nil || !resp.Accepted {
+				t.Fatalf("got %+v, %v; want the message accepted", resp, err)
 			}
 		}
 		if got := through.listRequests(); strings.Count(got, "PUT") != 1+want || want > 0 && strings.Count(got, "CONNECT") != 1 {
@@ -157,9 +157,9 @@ func TestRefusedRequestIsNotRepeatedInATunnel(t *testing.T) {
 		for _, once := range []bool{false, true} {
 			s := serve(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
 			through := startProxy(t, established, passOn)
-			a, err := open(t, s.URL, "", through.network).Post(t.Context(), Message{Body: []byte("hello"), Once: once})
-			if got, want := through.listRequests(), "POST "+s.URL+"/"; err != nil || a.Status != status || got != want {
-				t.Errorf("once %t: got %+v, %v, and the proxy %s; want %d and %s", once, a, err, got, status, want)
+			resp, err := open(t, s.URL, "", through.network).Post(t.Context(), Message{Body: []byte("hello"), Once: once})
+			if got, want := through.listRequests(), "POST "+s.URL+"/"; err != nil || resp.Status != status || got != want {
+				t.Errorf("once %t: got %+v, %v, and the proxy %s; want %d and %s", once, resp, err, got, status, want)
 			}
 		}
 	}
@@ -185,13 +185,13 @@ func TestProxyErrors(t *testing.T) {
 		{formatResponse(403), "", false},
 		{formatResponse(400), "", false},
 	} {
-		p := open(t, "http://x.invalid", "", startProxy(t, formatResponse(403), test.response).network)
-		_, err := p.postHello(t.Context())
+		c := open(t, "http://x.invalid", "", startProxy(t, formatResponse(403), test.response).network)
+		_, err := c.postHello(t.Context())
 		failed, _ := errors.AsType[*Error](err)
 		if (failed == nil) != (test.want == "") || failed != nil && (failed.Sent != test.sent || !strings.Contains(err.Error(), test.want)) {
 			t.Errorf("%q: got %#v (%[2]v); want %q, sent %t", test.response, err, test.want, test.sent)
 		}
-		if _, err := (&oauth2{TokenURL: "http://x.invalid"}).requestToken(t.Context(), p, "secret"); test.want != "" && tokens.IsRejection(err) {
+		if _, err := (&oauth2{TokenURL: "http://x.invalid"}).requestToken(t.Context(), c, "secret"); test.want != "" && tokens.IsRejection(err) {
 			t.Errorf("%q counts as a rejected token request: %v", test.response, err)
 		}
 	}
@@ -229,9 +229,9 @@ func TestGuardWithProxy(t *testing.T) {
 		} {
 			through := startProxy(t, formatResponse(502), formatResponse(502))
 			store := func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:2")} }
-			clients := NewClients(&egress.Guard{AllowLoopback: test.allowLoopback, Store: store}, nil)
-			_, err := clients.Open(decodeTarget(t, scheme+test.host, ""), through.network, 0, newCache(t.Context(), t)).postHello(t.Context())
-			clients.Close()
+			pools := NewPools(&egress.Guard{AllowLoopback: test.allowLoopback, Store: store}, nil)
+			_, err := pools.Open(decodeTarget(t, scheme+test.host, ""), through.network, 0, newCache(t.Context(), t)).postHello(t.Context())
+			pools.Close()
 			if asked := through.listRequests(); egress.IsBlocked(err) != test.blocked || (asked == "") != test.blocked {
 				t.Errorf("%s%s: got %v, and the proxy %q; want blocked %t", scheme, test.host, err, asked, test.blocked)
 			}

@@ -29,17 +29,17 @@ func findLocation(from *url.URL, status int, h http.Header) *url.URL {
 }
 
 // resolveRedirect resolves a Location header against from, and checks the result against the spec's network settings.
-func (p *Poster) resolveRedirect(from *url.URL, location string) (*url.URL, error) {
+func (c *Client) resolveRedirect(from *url.URL, location string) (*url.URL, error) {
 	to, err := from.Parse(location)
 	if err != nil {
 		return nil, errors.New("the Location is malformed")
 	}
 	to.Fragment, to.RawFragment = "", ""
-	if from.Scheme == "https" && to.Scheme == "http" && !p.network.AllowHTTP {
+	if from.Scheme == "https" && to.Scheme == "http" && !c.network.AllowHTTP {
 		return nil, errors.New("the Location is not https; to allow unencrypted requests, set network.allow_http to true")
 	}
-	var specErr *specs.SpecError
-	if err := p.network.CheckURL("the Location", to.String()); errors.As(err, &specErr) {
+	var specErr *specs.Error
+	if err := c.network.CheckURL("the Location", to.String()); errors.As(err, &specErr) {
 		return nil, fmt.Errorf("%s %s", specErr.Field, specErr.Problem)
 	}
 	return to, nil

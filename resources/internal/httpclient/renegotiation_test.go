@@ -91,26 +91,26 @@ func TestRenegotiation(t *testing.T) {
 
 // postWithRenegotiation posts to both locations, with and without a certificate, and counts the accepted requests.
 func postWithRenegotiation(t *testing.T, ca *certtest.Authority, address, connection string) (accepted int32) {
-	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true}, nil)
-	defer clients.Close()
+	pools := httpclient.NewPools(&egress.Guard{AllowLoopback: true}, nil)
+	defer pools.Close()
 	for _, settings := range []egress.TLS{{}, {CertFile: ca.Cert("client"), KeyFile: ca.Key("client")}} {
 		settings.CAFile = ca.Cert("ca")
 		target := httpclient.DefaultTarget()
 		request := &placeholder.Request[placeholder.Common]{URL: placeholder.URL[placeholder.Common]{Outline: "https://" + address}}
 		target.Description, target.TLS, target.Connection = request, settings, connection
-		poster := clients.Open(&target, egress.Network{}, 0, tokens.NewCache(t.Context(), nil, cluster.Claim{}))
+		client := pools.Open(&target, egress.Network{}, 0, tokens.NewCache(t.Context(), nil, cluster.Claim{}))
 		for _, size := range []int{100, 100_000, 0} {
 			for _, path := range []string{"/optional", "/required"} {
 				fill := func(http.Header, string) (string, error) { return request.Outline() + path, nil }
-				a, err := poster.Post(t.Context(), httpclient.Message{ID: "m", Fill: fill, Body: make([]byte, size)})
+				resp, err := client.Post(t.Context(), httpclient.Message{ID: "m", Fill: fill, Body: make([]byte, size)})
 				if path == "/required" && settings.CertFile == "" {
 					if failed, ok := errors.AsType[*httpclient.Error](err); !ok || failed.Sent || !strings.Contains(err.Error(), "tls.cert_file") {
 						t.Errorf("%d bytes without a certificate: %v, want a certain failure that names tls.cert_file", size, err)
 					}
 					continue
 				}
-				if err != nil || !a.Accepted || string(a.Body) != strconv.Itoa(size) {
-					t.Fatalf("%d bytes to %s: %+v, %v; want them accepted", size, path, a, err)
+				if err != nil || !resp.Accepted || string(resp.Body) != strconv.Itoa(size) {
+					t.Fatalf("%d bytes to %s: %+v, %v; want them accepted", size, path, resp, err)
 				}
 				accepted++
 			}

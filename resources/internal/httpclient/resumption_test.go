@@ -23,14 +23,14 @@ func TestServerThatRefusesSessions(t *testing.T) {
 	t.Cleanup(s.Close)
 	fields := fmt.Sprintf(`, "tls": {"ca_file": %q, "cert_file": %q, "key_file": %q}`, ca.Cert("ca"), ca.Cert("hook"), ca.Key("hook"))
 	for _, connection := range []string{Fresh, Reuse, ExpectContinue} {
-		p := open(t, s.URL, fields+`, "connection": "`+connection+`"`, egress.Network{})
+		c := open(t, s.URL, fields+`, "connection": "`+connection+`"`, egress.Network{})
 		for i := range 3 {
-			if a, err := p.postHello(t.Context()); err != nil || !a.Accepted {
-				t.Errorf("%s, request %d: got %+v, %v; want it accepted", connection, i, a, err)
+			if resp, err := c.postHello(t.Context()); err != nil || !resp.Accepted {
+				t.Errorf("%s, request %d: got %+v, %v; want it accepted", connection, i, resp, err)
 			}
 		}
-		if _, err := p.Ask(t.Context(), http.MethodGet, s.URL, http.Header{}); err != nil {
-			t.Errorf("%s: Ask returned %v, want no error", connection, err)
+		if _, err := c.Query(t.Context(), http.MethodGet, s.URL, http.Header{}); err != nil {
+			t.Errorf("%s: Query returned %v, want no error", connection, err)
 		}
 	}
 	if refused.Load() != 1 {

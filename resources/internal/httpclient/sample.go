@@ -9,14 +9,14 @@ import (
 )
 
 // sendToSample is send for a spec that is tried on a sample. A delivery or a login gets no response, but sample.ErrEnd.
-func (p *Poster) sendToSample(ctx context.Context, run *sample.Run, r *request) (*http.Response, *exchange, error) {
+func (c *Client) sendToSample(ctx context.Context, run *sample.Run, r *request) (*http.Response, *exchange, error) {
 	stepType := run.RequestType
 	if r.isMessage {
 		stepType = "output"
 	} else if r.mode == "" {
 		stepType = "login"
 	}
-	run.AddRequest(stepType, r.method+" "+r.url, r.header, p.target.Auth.Header(), r.body)
+	run.AddRequest(stepType, r.method+" "+r.url, r.header, c.target.Auth.Header(), r.body)
 	if stepType != run.RequestType {
 		return nil, nil, sample.ErrEnd
 	}

@@ -66,11 +66,11 @@ func DefaultSigning() Signing {
 func (s *Signing) check() error {
 	custom := s.Scheme == schemeCustom
 	errs := []error{
-		specs.WrongIf(custom && !httpguts.ValidHeaderFieldName(s.Header), "signing.header", "is required by the scheme custom; set it to a header name"),
-		specs.WrongIf(custom && !strings.Contains(s.Value, "{signature}"), "signing.value", "has no {signature}"),
-		specs.WrongIf(custom && !strings.Contains(s.Content, "{body}"), "signing.content",
+		specs.InvalidIf(custom && !httpguts.ValidHeaderFieldName(s.Header), "signing.header", "is required by the scheme custom; set it to a header name"),
+		specs.InvalidIf(custom && !strings.Contains(s.Value, "{signature}"), "signing.value", "has no {signature}"),
+		specs.InvalidIf(custom && !strings.Contains(s.Content, "{body}"), "signing.content",
 			"has no {body}: the signature must cover the body"),
-		specs.WrongIf(!custom && s.Header != "", "signing.header", "is only for the scheme custom; remove it"),
+		specs.InvalidIf(!custom && s.Header != "", "signing.header", "is only for the scheme custom; remove it"),
 	}
 	for i, key := range s.Keys {
 		text, written := key.Secret.Written()
@@ -78,7 +78,7 @@ func (s *Signing) check() error {
 			continue
 		}
 		if _, err := s.parseKey(text); err != nil {
-			errs = append(errs, specs.Wrong(fmt.Sprintf("signing.keys[%d].secret", i), err.Error()))
+			errs = append(errs, specs.Invalid(fmt.Sprintf("signing.keys[%d].secret", i), err.Error()))
 		}
 	}
 	return errors.Join(errs...)

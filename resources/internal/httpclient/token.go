@@ -20,45 +20,45 @@ import (
 // maxStatedLifetime only keeps such a number from overflowing.
 const maxLifetime, maxStatedLifetime = 24 * time.Hour, 2 * 8760 * time.Hour
 
-// ShareToken adds a run to c.Tokens, with the login of the first of own that has one. own are the posters for the
+// ShareToken adds a run to ps.Tokens, with the login of the first of own that has one. own are the clients for the
 // resource's own account, and may be nil. Call it once.
-func (c *Clients) ShareToken(cache *tokens.Cache, own ...*Poster) {
-	for _, p := range own {
-		if p != nil && p.target.Auth.NeedsToken() {
-			c.Tokens.Add(cache, p.prepareLogin)
+func (ps *Pools) ShareToken(cache *tokens.Cache, own ...*Client) {
+	for _, c := range own {
+		if c != nil && c.target.Auth.NeedsToken() {
+			ps.Tokens.Add(cache, c.prepareLogin)
 			return
 		}
 	}
-	c.Tokens.Add(cache, nil)
+	ps.Tokens.Add(cache, nil)
 }
 
 // prepareLogin returns the login for the current values of the secrets.
-func (p *Poster) prepareLogin() (tokens.Login, error) {
-	_, prepare := p.pinSecrets()
+func (c *Client) prepareLogin() (tokens.Login, error) {
+	_, prepare := c.pinSecrets()
 	return prepare()
 }
 
 // obtainToken returns a valid token for the current values of the secrets.
-func (p *Poster) obtainToken(ctx context.Context) (string, error) {
-	secret, prepare := p.pinSecrets()
-	if token := p.tokens.Lookup(secret); token != "" {
+func (c *Client) obtainToken(ctx context.Context) (string, error) {
+	secret, prepare := c.pinSecrets()
+	if token := c.tokens.Lookup(secret); token != "" {
 		return token, nil
 	}
 	l, err := prepare()
 	if err != nil {
 		return "", err
 	}
-	if run := p.clients.sample; run != nil {
+	if run := c.pools.sample; run != nil {
 		return obtainStandIn(ctx, run, l), nil
 	}
-	return p.tokens.Obtain(ctx, l)
+	return c.tokens.Obtain(ctx, l)
 }
 
 // pinSecrets reads the secrets of auth. It returns their tokens.Login.Secret, and a function that builds the login.
-func (p *Poster) pinSecrets() (secret string, _ func() (tokens.Login, error)) {
-	a := &p.target.Auth
+func (c *Client) pinSecrets() (secret string, _ func() (tokens.Login, error)) {
+	a := &c.target.Auth
 	digest := sha256.New()
-	_, _ = fmt.Fprintf(digest, "%s%q", a.settingsHash, p.target.TLS.CertFile)
+	_, _ = fmt.Fprintf(digest, "%s%q", a.settingsHash, c.target.TLS.CertFile)
 	// pin reads each secret once, so that the digest and the request agree even if a file is being replaced.
 	pin := func(name string, secret specs.Secret) specs.Secret {
 		value, err := secret.Read()
@@ -68,7 +68,7 @@ func (p *Poster) pinSecrets() (secret string, _ func() (tokens.Login, error)) {
 		_, _ = fmt.Fprintf(digest, "%q%q", name, value)
 		return makeSecret(value)
 	}
-	var prepare func(*Poster) (tokens.Login, error)
+	var prepare func(*Client) (tokens.Login, error)
 	var endpoint string
 	if a.login != nil {
 		l := *a.login
@@ -95,10 +95,10 @@ func (p *Poster) pinSecrets() (secret string, _ func() (tokens.Login, error)) {
 	}
 	secret = string(digest.Sum(nil))
 	return secret, func() (tokens.Login, error) {
-		l, err := prepare(p)
+		l, err := prepare(c)
 		// A client certificate may be the only secret, and the token may be bound to it (RFC 8705).
-		l.Secret, l.Local = secret, p.target.TLS.CertFile != ""
-		l.Servers, l.Server = &p.clients.logins, httpx.HostOf(endpoint)
+		l.Secret, l.Local = secret, c.target.TLS.CertFile != ""
+		l.Servers, l.Server = &c.pools.logins, httpx.HostOf(endpoint)
 		return l, err
 	}
 }

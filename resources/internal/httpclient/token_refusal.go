@@ -50,19 +50,19 @@ func compileWords(pattern string) func(string) bool {
 	return func(text string) bool { return compiled().MatchString(text) }
 }
 
-// classifyRefusal wraps err, which describes the response a to the token request r, in a *tokens.Rejection. It returns
-// err unchanged if the response is not a rejection.
+// classifyRefusal wraps err, which describes the response resp to the token request r, in a *tokens.Rejection. It
+// returns err unchanged if the response is not a rejection.
 //
 // A platform asks its user to link the account again after ErrRefused, so a refresh needs evidence against the account.
-func classifyRefusal(err error, r *request, a *Answer, words string) error {
+func classifyRefusal(err error, r *request, resp *BufferedResponse, words string) error {
 	clientIsAccount := !r.isRefresh && parseFields(r.body)["grant_type"] != "password"
-	isHTML := bytes.Contains(bytes.ToLower(a.Body), []byte("<html")) // of a proxy or a firewall
-	denied := a.Status == http.StatusUnauthorized || a.Status == http.StatusForbidden
-	rejected := denied || a.Status == http.StatusBadRequest || a.Status == http.StatusUnprocessableEntity
+	isHTML := bytes.Contains(bytes.ToLower(resp.Body), []byte("<html")) // of a proxy or a firewall
+	denied := resp.Status == http.StatusUnauthorized || resp.Status == http.StatusForbidden
+	rejected := denied || resp.Status == http.StatusBadRequest || resp.Status == http.StatusUnprocessableEntity
 	if isHTML {
 		words = ""
 	} else if rejected {
-		words = string(a.Body) // the words are only an excerpt
+		words = string(resp.Body) // the words are only an excerpt
 	}
 	rejection := &tokens.Rejection{Verdict: tokens.ErrMisconfigured, Answer: err, Remedy: "check the URL and the fields of the token request in auth"}
 	var refused bool
@@ -78,10 +78,10 @@ func classifyRefusal(err error, r *request, a *Answer, words string) error {
 		refused = true
 	case accountWords(words), rejected && tokenWords(words):
 		refused, rejection.Verdict = !r.hasClient, tokens.ErrUnexplained
-	case a.Status < http.StatusBadRequest, a.Status == http.StatusRequestTimeout:
+	case resp.Status < http.StatusBadRequest, resp.Status == http.StatusRequestTimeout:
 		return err
 	case !r.isRefresh:
-		refused = denied || a.Status == http.StatusBadRequest && !isHTML
+		refused = denied || resp.Status == http.StatusBadRequest && !isHTML
 	case rejected && !isHTML: // if the request names no client, the refresh token is its only credential
 		refused, rejection.Verdict = denied && !r.hasClient, tokens.ErrUnexplained
 	}

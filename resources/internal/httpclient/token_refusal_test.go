@@ -66,11 +66,11 @@ func TestOnlyTheAccountsCredentialsAreRefused(t *testing.T) {
 		{"", `404`, misconfigured},
 	} {
 		s := serveAnswers(t, tc.answer)
-		p := open(t, s.URL, withToken(s, ""), egress.Network{})
+		c := open(t, s.URL, withToken(s, ""), egress.Network{})
 		if tc.body != "" {
-			p = openLogin(t, s.URL, `"body": "`+tc.body+`"`)
+			c = openLogin(t, s.URL, `"body": "`+tc.body+`"`)
 		}
-		err := p.spendToken(t.Context())
+		err := c.spendToken(t.Context())
 		if err == nil || slices.ContainsFunc([]error{refused, misconfigured, unexplained}, func(e error) bool { return errors.Is(err, e) != errors.Is(tc.want, e) }) {
 			t.Errorf("%s, answered with %s: got %v, want %v", tc.body, tc.answer, err, tc.want)
 		}
@@ -94,9 +94,9 @@ func TestRefreshNamesAClient(t *testing.T) {
 			t.Errorf("%s %s: got %v, want %v", tc.query, tc.fields, err, tc.want)
 		}
 	}
-	p := openLogin(t, serveAnswers(t, "403").URL, body)
-	p.target.TLS.CertFile = "client.pem" // the connection pool has been chosen, so the file is not read
-	if err := p.spendToken(t.Context()); !errors.Is(err, tokens.ErrUnexplained) {
+	c := openLogin(t, serveAnswers(t, "403").URL, body)
+	c.target.TLS.CertFile = "client.pem" // the connection pool has been chosen, so the file is not read
+	if err := c.spendToken(t.Context()); !errors.Is(err, tokens.ErrUnexplained) {
 		t.Errorf("with a client certificate: got %v, want %v", err, tokens.ErrUnexplained)
 	}
 }
@@ -115,9 +115,9 @@ func TestManualDeclaresDeadTokens(t *testing.T) {
 		`400 {"error": "invalid_request", "error_description": "Missing required parameter [client_id]."}`: tokens.ErrUnexplained,
 		`403 {"message": "Forbidden"}`: tokens.ErrUnexplained,
 	} {
-		p := openLogin(t, serveAnswers(t, answer).URL, `"body": "client_id=app&refresh_token=R0"`)
-		if p.rules = spec.Control; !errors.Is(p.spendToken(t.Context()), want) {
-			t.Errorf("%s: got %v, want %v", answer, p.spendToken(t.Context()), want)
+		c := openLogin(t, serveAnswers(t, answer).URL, `"body": "client_id=app&refresh_token=R0"`)
+		if c.rules = spec.Control; !errors.Is(c.spendToken(t.Context()), want) {
+			t.Errorf("%s: got %v, want %v", answer, c.spendToken(t.Context()), want)
 		}
 	}
 }
@@ -125,8 +125,8 @@ func TestManualDeclaresDeadTokens(t *testing.T) {
 // A webhook counts a 401 as rejected credentials, but the receiver has only rejected an expired token.
 func TestPostReportsWhyATokenWasNotReplaced(t *testing.T) {
 	s := serveAnswers(t, `200 {"access_token": "a"}`, "401", `401 {"error": "invalid_client"}`)
-	answer, err := openLogin(t, s.URL, `"body": "refresh_token=R0"`).postHello(t.Context())
+	resp, err := openLogin(t, s.URL, `"body": "refresh_token=R0"`).postHello(t.Context())
 	if !errors.Is(err, tokens.ErrMisconfigured) || !strings.Contains(err.Error(), "correct the client ID and secret") {
-		t.Errorf("got %+v, %v; want the token endpoint's error and its remedy", answer, err)
+		t.Errorf("got %+v, %v; want the token endpoint's error and its remedy", resp, err)
 	}
 }

@@ -80,7 +80,7 @@ func readLifetime(fields map[string]any, name *regexp.Regexp, fallback, limit ti
 //
 // The words show neither the given secrets nor others of the request. They also show nothing that looks like a token,
 // because the response may contain a new one.
-func (p *Poster) explainFailure(field string, r *request, a *Answer, secrets []string) (retryAfter time.Duration, err error) {
+func (c *Client) explainFailure(field string, r *request, resp *BufferedResponse, secrets []string) (retryAfter time.Duration, err error) {
 	inBody, _ := mask.ListSecrets(string(r.body))
 	secrets = append(secrets, inBody...)
 	for name, values := range r.header {
@@ -88,19 +88,19 @@ func (p *Poster) explainFailure(field string, r *request, a *Answer, secrets []s
 			secrets = append(secrets, values...)
 		}
 	}
-	fields, _ := scan.EncodeJSON(parseFields(a.Body)) // they were decoded from JSON or text
-	words := httpx.Said(fields)
-	if words == "" && a.Status >= http.StatusBadRequest { // with another status, plain text may be the token
-		words = httpx.Said(a.Body)
+	fields, _ := scan.EncodeJSON(parseFields(resp.Body)) // they were decoded from JSON or text
+	words := httpx.FormatServerMessage(fields)
+	if words == "" && resp.Status >= http.StatusBadRequest { // with another status, plain text may be the token
+		words = httpx.FormatServerMessage(resp.Body)
 	}
 	words = mask.Text(mask.Values(words, secrets))
-	err = fmt.Errorf("%s answered %d %s%s", field, a.Status, http.StatusText(a.Status), words)
-	if p.rules.MatchLogin(a.Status, a.Header, a.Body) {
+	err = fmt.Errorf("%s answered %d %s%s", field, resp.Status, http.StatusText(resp.Status), words)
+	if c.rules.MatchLogin(resp.Status, resp.Header, resp.Body) {
 		return 0, &tokens.Rejection{Verdict: tokens.ErrRefused, Answer: err, Remedy: relink.ErrDeclared.Error()}
 	}
-	retryAfter = httpx.RetryAfter(a.Header, time.Now(), time.Hour)
-	if a.Status == http.StatusTooManyRequests || a.Status >= http.StatusInternalServerError || retryAfter > 0 || temporaryWords(words) {
+	retryAfter = httpx.RetryAfter(resp.Header, time.Now(), time.Hour)
+	if resp.Status == http.StatusTooManyRequests || resp.Status >= http.StatusInternalServerError || retryAfter > 0 || temporaryWords(words) {
 		return retryAfter, err
 	}
-	return 0, classifyRefusal(err, r, a, words)
+	return 0, classifyRefusal(err, r, resp, words)
 }

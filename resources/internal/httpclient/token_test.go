@@ -29,12 +29,12 @@ func serveAnswers(t *testing.T, answers ...string) *server {
 	})
 }
 
-func openLogin(t *testing.T, url, fields string) *Poster {
+func openLogin(t *testing.T, url, fields string) *Client {
 	t.Helper()
 	return openLoginInRun(t, newCache(t.Context(), t), url, fields)
 }
 
-func openLoginInRun(t *testing.T, cache *tokens.Cache, url, fields string) *Poster {
+func openLoginInRun(t *testing.T, cache *tokens.Cache, url, fields string) *Client {
 	t.Helper()
 	if !strings.Contains(fields, `"token":`) {
 		fields += `, "token": "data.access_token"`
@@ -44,8 +44,8 @@ func openLoginInRun(t *testing.T, cache *tokens.Cache, url, fields string) *Post
 }
 
 // spendToken obtains a token and reports it as rejected.
-func (p *Poster) spendToken(ctx context.Context) error {
-	_, token, err := p.Authorize(ctx)
+func (c *Client) spendToken(ctx context.Context) error {
+	_, token, err := c.Authorize(ctx)
 	token.ReportStatus(ctx, http.StatusUnauthorized)
 	return err
 }
@@ -62,9 +62,9 @@ func TestRefreshTokenRotates(t *testing.T) {
 	} {
 		s := serveAnswers(t, `200 {"body": {"refresh_token": "R+\"1"}}`, // auth.token fails
 			`503 {"refresh_token": "unavailable"}`, `200 {"access_token": "a", "refresh_token": ""}`, `200 {"access_token": "b"}`)
-		p := openLogin(t, s.URL+"/"+tc.query, tc.fields)
+		c := openLogin(t, s.URL+"/"+tc.query, tc.fields)
 		for i := range 5 {
-			err := p.spendToken(t.Context())
+			err := c.spendToken(t.Context())
 			if got := s.requests[i].URL.RawQuery + s.bodies[i]; i > 0 && got != tc.want || (err == nil) != (i > 1) {
 				t.Errorf("%s: request %d is %s, want %s: %v", tc.fields, i, got, tc.want, err)
 			}
@@ -77,12 +77,12 @@ func TestLoginsShareChainUntilRefreshSecretChanges(t *testing.T) {
 	const fields = `"body": "refresh_token=${secret:r}&c=${secret:c}", "secrets": {"r": {"from_env": "REFRESH"}, "c": {"from_env": "CLIENT"}}`
 	cache := newCache(t.Context(), t)
 	defer cache.Close()
-	posters := []*Poster{openLoginInRun(t, cache, s.URL, fields), openLoginInRun(t, cache, s.URL, fields+`, "prefix": ""`)}
+	clients := []*Client{openLoginInRun(t, cache, s.URL, fields), openLoginInRun(t, cache, s.URL, fields+`, "prefix": ""`)}
 	for _, secrets := range [][2]string{{"R0", "1"}, {"R0", "2"}, {"S0", "2"}} {
 		t.Setenv("REFRESH", secrets[0])
 		t.Setenv("CLIENT", secrets[1])
-		for _, p := range posters {
-			if _, _, err := p.Authorize(t.Context()); err != nil {
+		for _, c := range clients {
+			if _, _, err := c.Authorize(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -100,11 +100,11 @@ func TestStopFinishesRefreshAndStartsNone(t *testing.T) {
 	})
 	cache := newCache(run, t)
 	defer cache.Close()
-	p := openLoginInRun(t, cache, s.URL, `"body": "refresh_token=R0"`)
-	if err := p.spendToken(run); err != nil {
+	c := openLoginInRun(t, cache, s.URL, `"body": "refresh_token=R0"`)
+	if err := c.spendToken(run); err != nil {
 		t.Errorf("the refresh was cut off: %v", err)
 	}
-	if err := p.spendToken(t.Context()); !errors.Is(err, context.Canceled) || len(s.requests) != 1 {
+	if err := c.spendToken(t.Context()); !errors.Is(err, context.Canceled) || len(s.requests) != 1 {
 		t.Errorf("%d requests after the stop: %v", len(s.requests)-1, err)
 	}
 }
@@ -155,11 +155,11 @@ func TestUnusualSuccesses(t *testing.T) {
 		w.WriteHeader(http.StatusFound)
 	})
 	created := serveAnswers(t, `201 {"access_token": "a", "token_type": "BearerToken"}`)
-	for want, p := range map[string]*Poster{
+	for want, c := range map[string]*Client{
 		`sid="user"`: openLogin(t, redirect.URL, `"token": "cookies", "prefix": ""`),
 		"Bearer a":   open(t, created.URL, withToken(created, ""), egress.Network{}),
 	} {
-		if header, _, err := p.Authorize(t.Context()); header.Get("Authorization") != want {
+		if header, _, err := c.Authorize(t.Context()); header.Get("Authorization") != want {
 			t.Errorf("got %v, %v; want %s", header, err, want)
 		}
 	}
@@ -182,7 +182,7 @@ func TestTokenLifetime(t *testing.T) {
 		{"1", limited, time.Second},
 	} {
 		l := openLogin(t, "http://127.0.0.1", `"body": "a=b"`+tc.fields).target.Auth.login
-		if got := l.readGrant(&Answer{Body: []byte(`{"expires_in": ` + tc.expiresIn + `}`)}).Lifetime; got != tc.want {
+		if got := l.readGrant(&BufferedResponse{Body: []byte(`{"expires_in": ` + tc.expiresIn + `}`)}).Lifetime; got != tc.want {
 			t.Errorf("%+v: got %s", tc, got)
 		}
 	}
@@ -198,14 +198,14 @@ func TestRefreshTokenLifetime(t *testing.T) {
 		`"refresh_expires_in": 0`:          0,
 		`"expires_in": 60`:                 0,
 	} {
-		if got := l.readGrant(&Answer{Body: []byte("{" + member + "}")}).RefreshLifetime; got != want {
+		if got := l.readGrant(&BufferedResponse{Body: []byte("{" + member + "}")}).RefreshLifetime; got != want {
 			t.Errorf("%s: got %s, want %s", member, got, want)
 		}
 	}
 }
 
 // A sink or a webhook may have nothing to send for longer than its refresh token lives.
-func TestIdlePosterRefreshes(t *testing.T) {
+func TestIdleClientRefreshes(t *testing.T) {
 	refreshed, done := context.WithTimeout(t.Context(), long.Timeout())
 	defer done()
 	s := serve(t, func(http.ResponseWriter, *http.Request) { done() })
@@ -226,16 +226,16 @@ func FuzzReplaceRefreshToken(f *testing.F) {
 		if got, _ := replaceRefreshToken(replaced, ""); found == "" && replaced != text || found != "" && utf8.ValidString(current) && got != current {
 			t.Errorf("%q became %q, which has %q", text, replaced, got)
 		}
-		_, _ = new(Poster).explainFailure("auth.url", &request{body: []byte(text)}, &Answer{Status: 400, Body: []byte(text)}, []string{suffix})
+		_, _ = new(Client).explainFailure("auth.url", &request{body: []byte(text)}, &BufferedResponse{Status: 400, Body: []byte(text)}, []string{suffix})
 	})
 }
 
 func TestFetchRenewsTheTokenAfterAFirst401(t *testing.T) {
 	const token = `200 {"access_token": "a"}`
 	s := serveAnswers(t, token, "401", token, "200", "401", token, "401", token, "401", "500")
-	p := openLogin(t, s.URL, `"body": "user=u"`)
+	c := openLogin(t, s.URL, `"body": "user=u"`)
 	for i, want := range []int{200, 401, 401} {
-		resp, err := p.Fetch(t.Context(), Request{Method: http.MethodGet, URL: s.URL})
+		resp, err := c.Fetch(t.Context(), Request{Method: http.MethodGet, URL: s.URL})
 		if err != nil || resp.Status != want {
 			t.Fatalf("fetch %d: %+v, %v; want %d", i, resp, err, want)
 		}
@@ -245,8 +245,8 @@ func TestFetchRenewsTheTokenAfterAFirst401(t *testing.T) {
 
 func TestIssuedRefreshTokenIsEscapedInAForm(t *testing.T) {
 	s := serveAnswers(t, `200 {"access_token": "a", "refresh_token": "R%2F1"}`)
-	p := openLogin(t, s.URL, `"body": "grant=${secret:refresh}&a=b", "secrets": {"refresh": "R%2F0"}`)
-	err := errors.Join(p.spendToken(t.Context()), p.spendToken(t.Context()))
+	c := openLogin(t, s.URL, `"body": "grant=${secret:refresh}&a=b", "secrets": {"refresh": "R%2F0"}`)
+	err := errors.Join(c.spendToken(t.Context()), c.spendToken(t.Context()))
 	if got, want := fmt.Sprint(s.bodies), "[grant=R%2F0&a=b grant=R%252F1&a=b]"; err != nil || got != want {
 		t.Errorf("sent %s, %v; want %s", got, err, want)
 	}

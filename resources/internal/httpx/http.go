@@ -28,15 +28,16 @@ const maxServerMessage = 200
 // because it may contain credentials.
 var errorMembers = []string{"error", "errors", "error_code", "error_description", "code", "status", "title", "message", "msg", "detail", "reason"}
 
-// ReadRefusal reads the first 4 KiB of the body of an error response, for use with Words or Said.
+// ReadRefusal reads the first 4 KiB of the body of an error response, for use with ExtractServerMessage or
+// FormatServerMessage.
 func ReadRefusal(body io.Reader) []byte {
 	data, _ := io.ReadAll(io.LimitReader(body, 4<<10)) // a partial body is still useful
 	return data
 }
 
-// Words extracts the server's error message from a response body, as one line of limited length for a status or a log.
-// It returns "" if the body has no such message.
-func Words(body []byte) string {
+// ExtractServerMessage extracts the server's error message from a response body, as one line of limited length for a
+// status or a log. It returns "" if the body has no such message.
+func ExtractServerMessage(body []byte) string {
 	text := ""
 	switch v := expr.ParseData(body).(type) {
 	case string:
@@ -92,9 +93,10 @@ func errorDetails(v map[string]any, depth int) (all []string) {
 	return all
 }
 
-// Said returns ": " followed by Words(body), for appending to an error message. It returns "" if Words does.
-func Said(body []byte) string {
-	if words := Words(body); words != "" {
+// FormatServerMessage returns ": " followed by ExtractServerMessage(body), for appending to an error message. It
+// returns "" if ExtractServerMessage does.
+func FormatServerMessage(body []byte) string {
+	if words := ExtractServerMessage(body); words != "" {
 		return ": " + words
 	}
 	return ""
@@ -105,38 +107,38 @@ func Said(body []byte) string {
 func CheckURL(field, raw string, schemes ...string) error {
 	want := schemes[0] + "://host:port/path"
 	if raw == "" {
-		return specs.Wrong(field, "is missing; expected "+want)
+		return specs.Invalid(field, "is missing; expected "+want)
 	}
 	if strings.Contains(raw, "${") {
-		return specs.Wrong(field, `has a ${…} placeholder, which is not expanded in this field; put a secret in headers, such as "Authorization": {"from_env": "NAME"}`)
+		return specs.Invalid(field, `has a ${…} placeholder, which is not expanded in this field; put a secret in headers, such as "Authorization": {"from_env": "NAME"}`)
 	}
 	u, err := url.Parse(raw)
 	switch {
 	case strings.TrimSpace(raw) != raw && err != nil:
-		return specs.Wrong(field, "begins or ends with a space or a line break; remove it")
+		return specs.Invalid(field, "begins or ends with a space or a line break; remove it")
 	case err != nil:
-		return specs.Wrong(field, "is malformed; expected "+want) // err could quote a password as the port
+		return specs.Invalid(field, "is malformed; expected "+want) // err could quote a password as the port
 	}
 	port, err := strconv.ParseUint(u.Port(), 10, 16)
 	_, nameErr := asciiHost(u.Hostname())
 	switch {
 	case !slices.Contains(schemes, u.Scheme):
-		return specs.Wrong(field, fmt.Sprintf("has the scheme %q; it must be %s", u.Scheme, specs.QuoteAlternatives(schemes)))
+		return specs.Invalid(field, fmt.Sprintf("has the scheme %q; it must be %s", u.Scheme, specs.QuoteAlternatives(schemes)))
 	case u.User != nil:
-		return specs.Wrong(field, "contains a user or password, which logs would show; "+
+		return specs.Invalid(field, "contains a user or password, which logs would show; "+
 			`put them in headers, such as "Authorization": {"from_env": "NAME"}`)
 	case u.Hostname() == "":
-		return specs.Wrong(field, "has no host; expected "+want)
+		return specs.Invalid(field, "has no host; expected "+want)
 	case nameErr != nil:
-		return specs.Wrong(field, fmt.Sprintf("has the host %q, which is not a valid name: %v", u.Hostname(), nameErr))
+		return specs.Invalid(field, fmt.Sprintf("has the host %q, which is not a valid name: %v", u.Hostname(), nameErr))
 	case u.Port() != "" && (err != nil || port == 0):
-		return specs.Wrong(field, "has a port out of range; it must be from 1 to 65535")
+		return specs.Invalid(field, "has a port out of range; it must be from 1 to 65535")
 	case u.Fragment != "" || strings.HasSuffix(raw, "#"):
-		return specs.Wrong(field, "has a fragment (#…), which is never sent; remove it")
+		return specs.Invalid(field, "has a fragment (#…), which is never sent; remove it")
 	case strings.TrimSpace(raw) != raw:
-		return specs.Overlooked(field, "ends with a space, which would be sent as a part of it; remove it")
+		return specs.Tolerated(field, "ends with a space, which would be sent as a part of it; remove it")
 	case strings.ContainsFunc(raw, isInvisible):
-		return specs.Overlooked(field, "has a space or an invisible character in it; remove it, or write %20 for an intended space")
+		return specs.Tolerated(field, "has a space or an invisible character in it; remove it, or write %20 for an intended space")
 	}
 	return nil
 }
@@ -201,9 +203,9 @@ func RedactURL(raw string) string {
 	return mask.URL(raw)
 }
 
-// TooMany reports whether an HTTP status means that this client is rate limited: 429, or 418, which some services send
-// before they ban a client.
-func TooMany(status int) bool {
+// IsRateLimit reports whether an HTTP status means that this client is rate limited: 429, or 418, which some services
+// send before they ban a client.
+func IsRateLimit(status int) bool {
 	return status == http.StatusTooManyRequests || status == http.StatusTeapot
 }
 

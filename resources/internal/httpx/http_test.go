@@ -27,7 +27,7 @@ func TestURLsAsPasted(t *testing.T) {
 		"https://-ü.example/":        {"is not a valid name", false},
 	} {
 		err := CheckURL("url", raw, "https")
-		if (err == nil) != (want.wantText == "") || err != nil && !strings.Contains(err.Error(), want.wantText) || cluster.IsOverlooked(err) != want.overlooked {
+		if (err == nil) != (want.wantText == "") || err != nil && !strings.Contains(err.Error(), want.wantText) || cluster.IsTolerated(err) != want.overlooked {
 			t.Errorf("%q: %v; want %+v", raw, err, want)
 		}
 	}

@@ -34,7 +34,7 @@ type Config struct {
 	Origin  string        // the cluster's name in WebHook-Request-Origin
 	Etcd    *lease.Store  // nil in drmtest and offline, where neither webhook nor trim runs
 	Topics  *eventlog.Log // nil if Etcd is
-	Book    *state.Book
+	Batcher *state.Batcher
 	Publish eventlog.PublishFunc // also to a topic that is full
 	// TopicFull returns an error while a topic takes no more events. It is nil if Etcd is.
 	TopicFull    func(ctx context.Context, topic string) error
@@ -50,12 +50,12 @@ type Config struct {
 type Env struct {
 	Config
 
-	Budgets *pacing.Budgets
-	Clients *httpclient.Clients
-	NATS    *natsconn.Conns
-	Redis   *redisconn.Dialer
-	Sinks   *sink.Set
-	Notices *notice.Notifier // of all kinds but webhook, which has its own
+	ConnectLimiter *pacing.ConnectLimiter
+	HTTP           *httpclient.Pools
+	NATS           *natsconn.Conns
+	Redis          *redisconn.Dialer
+	Sinks          *sink.Set
+	Notices        *notice.Notifier // of all kinds but webhook, which has its own
 
 	PollServers limit.Servers // admits the requests of polls and sources
 }
@@ -63,21 +63,21 @@ type Env struct {
 // New returns the Env for c. It opens no connection, and starts no goroutine.
 func New(c Config) *Env {
 	e := &Env{
-		Config: c, Budgets: pacing.NewBudgets(c.WorkingNodes, c.Meter), Clients: httpclient.NewClients(c.Guard, c.Sample),
+		Config: c, ConnectLimiter: pacing.NewConnectLimiter(c.WorkingNodes, c.Meter), HTTP: httpclient.NewPools(c.Guard, c.Sample),
 		NATS: natsconn.New(c.Guard, c.Agent+" "+c.Node, c.Log), Redis: redisconn.NewDialer(c.Guard),
-		Notices: notice.NewNotifier(c.Book, c.Publish, c.Log),
+		Notices: notice.NewNotifier(c.Batcher, c.Publish, c.Log),
 	}
 	e.Sinks = sink.NewSet(sink.Options{
-		Output: c.Output, Clients: e.Clients, NATS: e.NATS, Redis: e.Redis, Publish: c.Publish, Full: c.TopicFull, Meter: c.Meter, Sample: c.Sample,
+		Output: c.Output, HTTP: e.HTTP, NATS: e.NATS, Redis: e.Redis, Publish: c.Publish, Full: c.TopicFull, Meter: c.Meter, Sample: c.Sample,
 	})
 	return e
 }
 
 // Offline returns the Config for checking specs, for samples and for tests. It has the strictest egress guard, and
-// discards all state, events, messages and logs. Writes of state wait until the caller runs its Book.
+// discards all state, events, messages and logs. Writes of state wait until the caller runs its Batcher.
 func Offline() Config {
 	return Config{
-		Agent: "drm/" + build.Current().Version, Origin: "drm", Book: state.New(state.EmptyStore{}, state.Options{}),
+		Agent: "drm/" + build.Current().Version, Origin: "drm", Batcher: state.New(state.EmptyStore{}, state.Options{}),
 		Publish: func(_ context.Context, all []events.Event, _ bool) []events.Receipt {
 			return make([]events.Receipt, len(all))
 		},

@@ -36,7 +36,7 @@ const (
 func (t *Target) Check() error {
 	return errors.Join(
 		t.checkURL(),
-		specs.WrongIf(!t.requiresTLS() && t.TLS != egress.TLS{}, "tls", "is set, but url does not use TLS; write tls://host:port"),
+		specs.InvalidIf(!t.requiresTLS() && t.TLS != egress.TLS{}, "tls", "is set, but url does not use TLS; write tls://host:port"),
 		t.TLS.Check(),
 	)
 }
@@ -47,16 +47,16 @@ func (t *Target) checkURL() error {
 	for raw := range strings.SplitSeq(t.URL, ",") {
 		u, err := url.Parse(raw)
 		if err == nil && u.User != nil {
-			return specs.Wrong("url", "contains a user or password, which logs would show; put them into auth")
+			return specs.Invalid("url", "contains a user or password, which logs would show; put them into auth")
 		}
 		if err := httpx.CheckURL("url", raw, schemePlain, schemeSecure); err != nil {
 			return err
 		}
 		switch {
 		case u.Path != "" || u.RawQuery != "":
-			return specs.Wrong("url", "has a path or query; remove it")
+			return specs.Invalid("url", "has a path or query; remove it")
 		case scheme != "" && scheme != u.Scheme:
-			return specs.Wrong("url", "mixes nats:// and tls://; all servers must use the same scheme")
+			return specs.Invalid("url", "mixes nats:// and tls://; all servers must use the same scheme")
 		}
 		scheme = u.Scheme
 	}
@@ -96,15 +96,15 @@ func (a *Auth) UnmarshalJSON(b []byte) error {
 		Creds    specs.Secret `json:"creds"`
 	}
 	decodeErr := specs.Decode(b, &f)
-	if decodeErr != nil && !cluster.IsOverlooked(decodeErr) || f.Type == "" {
-		return cmp.Or(decodeErr, specs.Wrong("type", "is missing; it selects the authentication method"))
+	if decodeErr != nil && !cluster.IsTolerated(decodeErr) || f.Type == "" {
+		return cmp.Or(decodeErr, specs.Invalid("type", "is missing; it selects the authentication method"))
 	}
 	required := map[string]string{authPassword: "password", authToken: "token", authNkey: "seed", authCreds: "creds"}[f.Type]
 	*a = Auth{kind: f.Type, username: f.Username}
 	if f.Type == authNone {
 		*a = Auth{}
 	}
-	errs := []error{decodeErr, specs.WrongIf((f.Type == authPassword) != (f.Username != ""), "username",
+	errs := []error{decodeErr, specs.InvalidIf((f.Type == authPassword) != (f.Username != ""), "username",
 		fmt.Sprintf("belongs to the type %q, which needs it", authPassword))}
 	for _, given := range []struct {
 		name   string
@@ -112,11 +112,11 @@ func (a *Auth) UnmarshalJSON(b []byte) error {
 	}{{"password", f.Password}, {"token", f.Token}, {"seed", f.Seed}, {"creds", f.Creds}} {
 		switch missing := given.secret == (specs.Secret{}); {
 		case given.name == required && missing:
-			errs = append(errs, specs.Wrong(required, `is missing; use {"from_env": …} or {"from_file": …}`))
+			errs = append(errs, specs.Invalid(required, `is missing; use {"from_env": …} or {"from_file": …}`))
 		case given.name == required:
 			a.secret = given.secret
 		case !missing:
-			errs = append(errs, specs.Wrong(given.name, fmt.Sprintf("is set, but the type is %q", f.Type)))
+			errs = append(errs, specs.Invalid(given.name, fmt.Sprintf("is set, but the type is %q", f.Type)))
 		}
 	}
 	return errors.Join(errs...)

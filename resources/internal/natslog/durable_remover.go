@@ -72,7 +72,7 @@ func (m *Remover) releaseConsumer(ctx context.Context, k cluster.Key, r Consumer
 		return false, err
 	}
 	spec := &Spec{}
-	if err := specs.Decode(raw, spec, spec.Check); err != nil && !cluster.IsOverlooked(err) {
+	if err := specs.Decode(raw, spec, spec.Check); err != nil && !cluster.IsTolerated(err) {
 		return false, err
 	}
 	stream := Open(spec, Options{Conns: m.Conns, Consumer: r.Consumer})

@@ -34,21 +34,21 @@ const maxSubjects = 16
 func (s *Spec) Check() error {
 	errs := []error{
 		s.Target.Check(),
-		specs.WrongIf(s.Stream == "", "stream", "is missing; name the stream to read, such as ORDERS"),
-		specs.WrongIf(s.Stream != "" && !isName(s.Stream), "stream", "is not a valid stream name: it must have no spaces, dots, slashes, * or >"),
-		specs.WrongIf(s.Consumer != "" && !isName(s.Consumer), "consumer", "is not a valid consumer name: it must have no spaces, dots, slashes, * or >"),
-		specs.WrongIf(len(s.Subjects) > maxSubjects, "subjects", fmt.Sprintf("has %d subjects; the maximum is %d", len(s.Subjects), maxSubjects)),
+		specs.InvalidIf(s.Stream == "", "stream", "is missing; name the stream to read, such as ORDERS"),
+		specs.InvalidIf(s.Stream != "" && !isName(s.Stream), "stream", "is not a valid stream name: it must have no spaces, dots, slashes, * or >"),
+		specs.InvalidIf(s.Consumer != "" && !isName(s.Consumer), "consumer", "is not a valid consumer name: it must have no spaces, dots, slashes, * or >"),
+		specs.InvalidIf(len(s.Subjects) > maxSubjects, "subjects", fmt.Sprintf("has %d subjects; the maximum is %d", len(s.Subjects), maxSubjects)),
 	}
 	if s.APIPrefix != "" && (!isSubject(s.APIPrefix) || strings.ContainsAny(s.APIPrefix, "*>")) {
-		errs = append(errs, specs.Wrong("api_prefix", `is not a valid subject; write it like "JS.acme.API"`))
+		errs = append(errs, specs.Invalid("api_prefix", `is not a valid subject; write it like "JS.acme.API"`))
 	}
 	errs = append(errs,
-		specs.WrongIf(s.Domain != "" && !isName(s.Domain), "domain", "is not a valid domain name: it must have no spaces, dots, slashes, * or >"),
-		specs.WrongIf(s.Domain != "" && s.APIPrefix != "", "api_prefix", "is set together with domain; set only one of them"),
+		specs.InvalidIf(s.Domain != "" && !isName(s.Domain), "domain", "is not a valid domain name: it must have no spaces, dots, slashes, * or >"),
+		specs.InvalidIf(s.Domain != "" && s.APIPrefix != "", "api_prefix", "is set together with domain; set only one of them"),
 	)
 	for i, subject := range s.Subjects {
 		if !isSubject(subject) {
-			errs = append(errs, specs.Wrong(fmt.Sprintf("subjects[%d]", i), `is not a valid subject; write it like "orders.eu", "orders.*" or "orders.>"`))
+			errs = append(errs, specs.Invalid(fmt.Sprintf("subjects[%d]", i), `is not a valid subject; write it like "orders.eu", "orders.*" or "orders.>"`))
 		}
 	}
 	return errors.Join(errs...)

@@ -43,7 +43,7 @@ func (s *Spec) Check() error { return CheckTopic("notify.topic", s.Topic) }
 
 // CheckTopic validates a field that optionally names a topic.
 func CheckTopic(field, topic string) error {
-	return specs.WrongIf(topic != "" && events.CheckTopic(topic) != nil, field, "is not the name of a topic; use only letters, digits and . _ -")
+	return specs.InvalidIf(topic != "" && events.CheckTopic(topic) != nil, field, "is not the name of a topic; use only letters, digits and . _ -")
 }
 
 // The types of notices. The type of the event is drm.<kind>.<type>.
@@ -83,7 +83,7 @@ func NewEvent(key cluster.Key, topic, typ, id string, d Data) events.Event {
 
 // Notifier holds the dependencies that the notices of many resources share.
 type Notifier struct {
-	Book    *state.Book
+	Batcher *state.Batcher
 	Publish eventlog.PublishFunc
 	Log     *slog.Logger
 
@@ -91,8 +91,8 @@ type Notifier struct {
 }
 
 // NewNotifier returns a Notifier with the given fields.
-func NewNotifier(book *state.Book, publish eventlog.PublishFunc, log *slog.Logger) *Notifier {
-	return &Notifier{book, publish, log, limit.NewBatcher[events.Event, batchResult](maxBatch, maxBatchesInFlight)}
+func NewNotifier(batcher *state.Batcher, publish eventlog.PublishFunc, log *slog.Logger) *Notifier {
+	return &Notifier{batcher, publish, log, limit.NewBatcher[events.Event, batchResult](maxBatch, maxBatchesInFlight)}
 }
 
 // PublishEvent publishes e, unless an earlier holder has published an event with its ID.
@@ -152,7 +152,7 @@ type Outbox struct {
 	done   chan struct{} // closed when the worker returns; nil: there is no worker
 
 	// Owned by the worker.
-	runState *state.Page
+	runState *state.RunState
 	loaded   bool
 	stored   *record
 	rev      int64 // of stored
@@ -163,7 +163,7 @@ func (n *Notifier) Open(c *cluster.Claim, s Spec) *Outbox {
 	if s.Topic == "" {
 		return nil
 	}
-	o := &Outbox{notifier: n, key: c.Key, topic: s.Topic, runState: n.Book.Page(*c), done: make(chan struct{})}
+	o := &Outbox{notifier: n, key: c.Key, topic: s.Topic, runState: n.Batcher.Open(*c), done: make(chan struct{})}
 	o.ctx, o.cancel = context.WithCancel(c.Held)
 	go o.drainQueue()
 	return o

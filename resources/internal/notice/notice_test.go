@@ -24,7 +24,7 @@ const token = "a81Kq0Zt7Lm29XwP4r"
 
 var key = cluster.Key{Kind: "feed", ID: "a"}
 
-// memoryStore adapts the in-memory store to a Book that gets no operator requests.
+// memoryStore adapts the in-memory store to a Batcher that gets no operator requests.
 type memoryStore struct{ *clustertest.Client }
 
 func (s memoryStore) Read(ctx context.Context, paths ...string) ([]cluster.Record, error) {
@@ -168,9 +168,9 @@ func TestNotices(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &scenario{t: t, memory: clustertest.NewMemory(1)}
-				book := state.New(memoryStore{s.memory.Client("n")}, state.Options{})
-				go func() { _ = book.Run(t.Context()) }()
-				s.notifier = NewNotifier(book, s.publish, slog.New(slog.DiscardHandler))
+				batcher := state.New(memoryStore{s.memory.Client("n")}, state.Options{})
+				go func() { _ = batcher.Run(t.Context()) }()
+				s.notifier = NewNotifier(batcher, s.publish, slog.New(slog.DiscardHandler))
 				s.memory.Put(cluster.ResourcePath(key), "{}")
 				s.startRun()
 				for step := range strings.FieldsSeq(test.script) {

@@ -98,22 +98,22 @@ func DefaultReconnect(initial, longest time.Duration) Reconnect {
 // Check validates the fields that struct tags cannot.
 func (r *Reconnect) Check() error {
 	return errors.Join(
-		specs.WrongIf(r.Initial > r.Max, "reconnect.initial", "is above reconnect.max"),
-		specs.WrongIf(r.Multiplier < 1 || r.Multiplier > 10, "reconnect.multiplier", "is out of range; it must be from 1 to 10"),
+		specs.InvalidIf(r.Initial > r.Max, "reconnect.initial", "is above reconnect.max"),
+		specs.InvalidIf(r.Multiplier < 1 || r.Multiplier > 10, "reconnect.multiplier", "is out of range; it must be from 1 to 10"),
 	)
 }
 
-// Pauses computes the delays between attempts to establish one connection. It is not safe for concurrent use.
-type Pauses struct {
+// ReconnectDelays computes the delays between attempts to establish one connection. It is not safe for concurrent use.
+type ReconnectDelays struct {
 	Backoff // for ordinary failures
 
 	onAuthFailure time.Duration
 	authFailures  int // consecutive authentication or authorization failures
 }
 
-// Pauses returns the backoff state after the given number of consecutive failures.
-func (r *Reconnect) Pauses(failures int) Pauses {
-	return Pauses{
+// Delays returns the backoff state after the given number of consecutive failures.
+func (r *Reconnect) Delays(failures int) ReconnectDelays {
+	return ReconnectDelays{
 		Initial: time.Duration(r.Initial), Max: time.Duration(r.Max), Multiplier: r.Multiplier, Jitter: r.Jitter,
 		StableAfter: time.Duration(r.StableAfter), Failures: failures,
 		onAuthFailure: time.Duration(r.OnAuthFailure),
@@ -121,15 +121,15 @@ func (r *Reconnect) Pauses(failures int) Pauses {
 }
 
 // Next is like Backoff.Next. Call it after every failure, even if the delay of Long or Unauthorized is used instead.
-func (p *Pauses) Next(worked time.Duration) time.Duration {
-	if worked >= p.StableAfter {
-		p.authFailures = 0
+func (d *ReconnectDelays) Next(worked time.Duration) time.Duration {
+	if worked >= d.StableAfter {
+		d.authFailures = 0
 	}
-	return p.Backoff.Next(worked)
+	return d.Backoff.Next(worked)
 }
 
 // Long returns a delay near the maximum, for a failure that a retry is unlikely to fix.
-func (p *Pauses) Long() time.Duration { return Jitter(p.Max/2, p.Max) }
+func (d *ReconnectDelays) Long() time.Duration { return Jitter(d.Max/2, d.Max) }
 
 // initialAuthDelay is the ceiling of the first delay after credentials were rejected. It is short because they may be
 // in the middle of a rotation, on the server or in the node's file, which often finishes within a minute.
@@ -137,8 +137,8 @@ const initialAuthDelay = 10 * time.Second
 
 // Unauthorized records an authentication or authorization failure and returns a delay that grows with each consecutive
 // one.
-func (p *Pauses) Unauthorized() time.Duration {
-	b := Backoff{Initial: initialAuthDelay, Max: p.onAuthFailure, Jitter: JitterEqual, Failures: p.authFailures}
-	p.authFailures++
+func (d *ReconnectDelays) Unauthorized() time.Duration {
+	b := Backoff{Initial: initialAuthDelay, Max: d.onAuthFailure, Jitter: JitterEqual, Failures: d.authFailures}
+	d.authFailures++
 	return b.Next(0)
 }

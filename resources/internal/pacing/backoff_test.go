@@ -66,15 +66,15 @@ func TestFullJitter(t *testing.T) {
 func TestPausesAfterRefusedCredentials(t *testing.T) {
 	t.Parallel()
 	r := DefaultReconnect(time.Second, time.Minute)
-	pauses := r.Pauses(20)
+	delays := r.Delays(20)
 	for range 2 {
 		for i, most := range []time.Duration{10, 20, 40, 80, 160, 300, 300} {
 			most *= time.Second
-			pauses.Next(0)
-			if got := pauses.Unauthorized(); got < most/2 || got > most {
+			delays.Next(0)
+			if got := delays.Unauthorized(); got < most/2 || got > most {
 				t.Errorf("pause %d is %s, want up to %s", i, got, most)
 			}
 		}
-		pauses.Next(time.Minute) // a stable connection was lost for another reason
+		delays.Next(time.Minute) // a stable connection was lost for another reason
 	}
 }

@@ -29,8 +29,8 @@ func DefaultConnectLimit() ConnectLimit { return ConnectLimit{Burst: 5} }
 // None reports whether l limits neither the rate nor the number of connections.
 func (l ConnectLimit) None() bool { return l.Rate == specs.Rate{} && l.MaxConnections == 0 }
 
-// Budgets enforces this node's share of cluster-wide connect limits. Each group has its own FIFO queue. Nodes do not
-// coordinate: each takes an equal share, based on the number of nodes in its view.
+// ConnectLimiter enforces this node's share of cluster-wide connect limits. Each group has its own FIFO queue. Nodes do
+// not coordinate: each takes an equal share, based on the number of nodes in its view.
 //
 //	whole cluster: burst + rate × time  =  nodes × (burst/nodes + rate/nodes × time)
 //
@@ -45,7 +45,7 @@ func (l ConnectLimit) None() bool { return l.Rate == specs.Rate{} && l.MaxConnec
 // joins or leaves.
 //
 // All methods are safe for concurrent use.
-type Budgets struct {
+type ConnectLimiter struct {
 	Ceilings  limit.Ceilings  // of host_limit; for the built-in kinds
 	Cooldowns limit.Cooldowns // of hosts that answer 429; for the built-in kinds
 
@@ -81,10 +81,10 @@ type connectWaiter = limit.Waiter[connectRequest]
 // recheckInterval is the longest that the front waiter sleeps, because the number of nodes may change meanwhile.
 const recheckInterval = time.Second
 
-// NewBudgets returns the Budgets of a node that has just started. nodes returns the number of nodes in this node's view
-// and must not block.
-func NewBudgets(nodes func() int, m metrics.Meter) *Budgets {
-	return &Budgets{nodes: nodes, meter: m, startedAt: time.Now(), groups: map[string]*tokenBucket{}, sweepThreshold: 64}
+// NewConnectLimiter returns the ConnectLimiter of a node that has just started. nodes returns the number of nodes in
+// this node's view and must not block.
+func NewConnectLimiter(nodes func() int, m metrics.Meter) *ConnectLimiter {
+	return &ConnectLimiter{nodes: nodes, meter: m, startedAt: time.Now(), groups: map[string]*tokenBucket{}, sweepThreshold: 64}
 }
 
 // longWaitThreshold is how long a caller waits before errLongWait is reported.
@@ -97,28 +97,28 @@ var errLongWait = errors.New("waiting to connect: this resource's group has reac
 //
 // If Enter has to wait, it first calls onWait with nil. After 10 seconds it calls onWait again with an error that
 // explains the wait to the operator.
-func (b *Budgets) Enter(ctx context.Context, group string, lim ConnectLimit, onWait func(reason error)) (release func(), err error) {
+func (l *ConnectLimiter) Enter(ctx context.Context, group string, lim ConnectLimit, onWait func(reason error)) (release func(), err error) {
 	if lim.None() {
 		return func() {}, nil
 	}
-	w := b.enqueue(group, lim)
-	if wait := b.tryGrant(w); wait > 0 {
+	w := l.enqueue(group, lim)
+	if wait := l.tryGrant(w); wait > 0 {
 		onWait(nil)
-		if err := b.awaitGrant(ctx, w, wait, onWait); err != nil {
+		if err := l.awaitGrant(ctx, w, wait, onWait); err != nil {
 			return nil, err
 		}
 	}
 	if lim.MaxConnections == 0 {
 		return func() {}, nil
 	}
-	return sync.OnceFunc(func() { b.release(w) }), nil
+	return sync.OnceFunc(func() { l.release(w) }), nil
 }
 
 // awaitGrant blocks until w is granted or ctx ends. wait is the delay before the first call of tryGrant.
-func (b *Budgets) awaitGrant(ctx context.Context, w *connectWaiter, wait time.Duration, onWait func(reason error)) error {
+func (l *ConnectLimiter) awaitGrant(ctx context.Context, w *connectWaiter, wait time.Duration, onWait func(reason error)) error {
 	longWaitTimer := time.NewTimer(longWaitThreshold)
 	defer longWaitTimer.Stop()
-	for startedAt := time.Now(); wait > 0; wait = b.tryGrant(w) {
+	for startedAt := time.Now(); wait > 0; wait = l.tryGrant(w) {
 		timer := time.NewTimer(wait)
 		var err error
 		select {
@@ -127,11 +127,11 @@ func (b *Budgets) awaitGrant(ctx context.Context, w *connectWaiter, wait time.Du
 		case <-longWaitTimer.C:
 			onWait(errLongWait)
 		case <-ctx.Done():
-			b.cancel(w)
+			l.cancel(w)
 			err = fence.Cause(ctx)
 		}
 		timer.Stop()
-		b.meter.Throttle(time.Since(startedAt))
+		l.meter.Throttle(time.Since(startedAt))
 		startedAt = time.Now()
 		if err != nil {
 			return err
@@ -141,15 +141,15 @@ func (b *Budgets) awaitGrant(ctx context.Context, w *connectWaiter, wait time.Du
 }
 
 // enqueue adds a waiter to the queue of group, creating the group's bucket if necessary.
-func (b *Budgets) enqueue(group string, lim ConnectLimit) *connectWaiter {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (l *ConnectLimiter) enqueue(group string, lim ConnectLimit) *connectWaiter {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	now := time.Now()
-	g := b.groups[group]
+	g := l.groups[group]
 	if g == nil {
-		b.sweepIdleGroups(now)
-		g = &tokenBucket{updatedAt: b.startedAt, queues: map[int]*limit.Queue[connectRequest]{}}
-		b.groups[group] = g
+		l.sweepIdleGroups(now)
+		g = &tokenBucket{updatedAt: l.startedAt, queues: map[int]*limit.Queue[connectRequest]{}}
+		l.groups[group] = g
 	}
 	queue := g.queues[lim.MaxConnections]
 	if queue == nil {
@@ -158,7 +158,7 @@ func (b *Budgets) enqueue(group string, lim ConnectLimit) *connectWaiter {
 	}
 	if queue.Len() == 0 && len(g.queues) == 1 {
 		g.jittered = false
-		g.refill(now, lim, float64(b.nodeCount()), false)
+		g.refill(now, lim, float64(l.nodeCount()), false)
 	}
 	w := limit.NewWaiter(connectRequest{group, lim})
 	queue.Push(w)
@@ -171,14 +171,14 @@ func (b *Budgets) enqueue(group string, lim ConnectLimit) *connectWaiter {
 
 // tryGrant grants w's request if possible, removes w from the queue and returns 0. Otherwise it returns how long to
 // wait before trying again.
-func (b *Budgets) tryGrant(w *connectWaiter) time.Duration {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	g := b.groups[w.Value.group]
+func (l *ConnectLimiter) tryGrant(w *connectWaiter) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	g := l.groups[w.Value.group]
 	if g.queues[w.Value.limit.MaxConnections].Front() != w {
 		return time.Hour // w is notified when it reaches the front
 	}
-	nodes := b.nodeCount()
+	nodes := l.nodeCount()
 	if maxOpen := w.Value.limit.MaxConnections; maxOpen > 0 && g.open >= max(1, maxOpen/nodes) {
 		return recheckInterval
 	}
@@ -231,33 +231,33 @@ func (b *tokenBucket) notifyFront() {
 }
 
 // cancel withdraws the request of w, which has not been granted.
-func (b *Budgets) cancel(w *connectWaiter) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.groups[w.Value.group].remove(w)
+func (l *ConnectLimiter) cancel(w *connectWaiter) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.groups[w.Value.group].remove(w)
 }
 
 // release records that the connection granted to w has closed.
-func (b *Budgets) release(w *connectWaiter) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	g := b.groups[w.Value.group]
+func (l *ConnectLimiter) release(w *connectWaiter) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	g := l.groups[w.Value.group]
 	g.open--
 	g.notifyFront()
 }
 
 // sweepIdleGroups deletes the groups that have no waiters, no open connections and a full bucket. It does nothing until
 // the number of groups reaches sweepThreshold.
-func (b *Budgets) sweepIdleGroups(now time.Time) {
-	if len(b.groups) < b.sweepThreshold {
+func (l *ConnectLimiter) sweepIdleGroups(now time.Time) {
+	if len(l.groups) < l.sweepThreshold {
 		return
 	}
-	for name, g := range b.groups {
+	for name, g := range l.groups {
 		if len(g.queues) == 0 && g.open == 0 && g.tokensAt(now) >= g.capacity {
-			delete(b.groups, name)
+			delete(l.groups, name)
 		}
 	}
-	b.sweepThreshold = max(64, 2*len(b.groups))
+	l.sweepThreshold = max(64, 2*len(l.groups))
 }
 
-func (b *Budgets) nodeCount() int { return max(1, b.nodes()) }
+func (l *ConnectLimiter) nodeCount() int { return max(1, l.nodes()) }

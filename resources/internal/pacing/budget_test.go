@@ -24,12 +24,12 @@ type fakeCluster struct {
 	running sync.WaitGroup
 }
 
-func (w *fakeCluster) newNode() *Budgets {
-	return NewBudgets(func() int { return int(w.nodes.Load()) }, metrics.Meter{})
+func (w *fakeCluster) newNode() *ConnectLimiter {
+	return NewConnectLimiter(func() int { return int(w.nodes.Load()) }, metrics.Meter{})
 }
 
 // connect makes n resources of a node request a connection concurrently.
-func (w *fakeCluster) connect(ctx context.Context, b *Budgets, n int, limit ConnectLimit) {
+func (w *fakeCluster) connect(ctx context.Context, b *ConnectLimiter, n int, limit ConnectLimit) {
 	for range n {
 		w.running.Go(func() {
 			if _, err := b.Enter(ctx, "g", limit, func(error) {}); err == nil {
@@ -132,7 +132,7 @@ func TestConnectLimitOfARestart(t *testing.T) {
 func TestConnectBudgetWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		count := metertest.New()
-		b := NewBudgets(func() int { return 0 }, count.Meter)
+		b := NewConnectLimiter(func() int { return 0 }, count.Meter)
 		time.Sleep(time.Hour)
 		limit := ConnectLimit{Rate: specs.Rate{N: 1, Per: time.Minute}, Burst: 2}
 		unexpected := func(error) { t.Error("had to wait") }
@@ -205,7 +205,7 @@ func TestMaxConnections(t *testing.T) {
 // Idle groups are deleted.
 func TestGroupsAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := NewBudgets(func() int { return 1 }, metrics.Meter{})
+		b := NewConnectLimiter(func() int { return 1 }, metrics.Meter{})
 		for i := range 1000 {
 			if _, err := b.Enter(t.Context(), fmt.Sprint(i), ConnectLimit{Rate: specs.Rate{N: 1, Per: time.Second}, Burst: 1}, func(error) {}); err != nil {
 				t.Fatal(err)

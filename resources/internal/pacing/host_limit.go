@@ -53,11 +53,11 @@ func nameLimit(group string, perSecond float64) string {
 }
 
 // Join makes the values of a run count as those of its group, until the run calls leave.
-func (l HostLimit) Join(budgets *Budgets) (leave func()) {
+func (l HostLimit) Join(limiter *ConnectLimiter) (leave func()) {
 	if l.Rate == (specs.Rate{}) && l.Concurrency == 0 {
 		return func() {}
 	}
-	ceilings, name := &budgets.Ceilings, l.nameCeiling()
+	ceilings, name := &limiter.Ceilings, l.nameCeiling()
 	leaveAll := ceilings.Join(name, l.Rate.PerSecond(), l.Concurrency)
 	leaveRetries := ceilings.Join(nameRetries(name), 0, (l.Concurrency+1)/2)
 	return func() { leaveRetries(); leaveAll() }
@@ -69,13 +69,13 @@ func (l HostLimit) Join(budgets *Budgets) (leave func()) {
 //
 // The request takes a slot of its own limit, waits for the rate, and only then takes a slot of the ceiling, which
 // resources with other rates need too.
-func (l HostLimit) Await(ctx context.Context, budgets *Budgets, meter *metrics.Meter, isRetry bool) (release func(), err error) {
+func (l HostLimit) Await(ctx context.Context, limiter *ConnectLimiter, meter *metrics.Meter, isRetry bool) (release func(), err error) {
 	ceiling := l.nameCeiling()
 	own := nameLimit(cmp.Or(l.Group, ceiling), l.Rate.PerSecond())
 	if l.Concurrency == 0 {
-		return func() {}, l.awaitRate(ctx, budgets, own)
+		return func() {}, l.awaitRate(ctx, limiter, own)
 	}
-	ceilings := &budgets.Ceilings
+	ceilings := &limiter.Ceilings
 	held, next := &heldSlots{meter: meter}, &heldSlots{meter: meter}
 	if isRetry {
 		held.add(func() (func(), error) { return ceilings.AcquireOf(ctx, nameRetries(own), (l.Concurrency+1)/2) })
@@ -87,7 +87,7 @@ func (l HostLimit) Await(ctx context.Context, budgets *Budgets, meter *metrics.M
 		next.add(func() (func(), error) { return ceilings.AcquireOf(ctx, "next of "+own, 1) })
 		defer next.release()
 		if held.err = next.err; held.err == nil {
-			held.err = l.awaitRate(ctx, budgets, own)
+			held.err = l.awaitRate(ctx, limiter, own)
 		}
 	}
 	if held.add(func() (func(), error) { return ceilings.Acquire(ctx, ceiling) }); held.err != nil {
@@ -98,19 +98,19 @@ func (l HostLimit) Await(ctx context.Context, budgets *Budgets, meter *metrics.M
 }
 
 // awaitRate waits for l.Rate under the name own, and then takes a turn at the highest rate of the ceiling.
-func (l HostLimit) awaitRate(ctx context.Context, budgets *Budgets, own string) error {
+func (l HostLimit) awaitRate(ctx context.Context, limiter *ConnectLimiter, own string) error {
 	if l.Rate == (specs.Rate{}) {
 		return nil
 	}
 	await := func(name string, rate specs.Rate) error {
 		const noBurst = 1 // queued requests must not all start together
-		_, err := budgets.Enter(ctx, name, ConnectLimit{Rate: rate, Burst: noBurst}, func(error) {})
+		_, err := limiter.Enter(ctx, name, ConnectLimit{Rate: rate, Burst: noBurst}, func(error) {})
 		return err
 	}
 	if err := await(own, l.Rate); err != nil {
 		return err
 	}
-	highest := max(budgets.Ceilings.FindRate(l.nameCeiling()), l.Rate.PerSecond())
+	highest := max(limiter.Ceilings.FindRate(l.nameCeiling()), l.Rate.PerSecond())
 	if common := nameLimit(l.nameCeiling(), highest); common != own {
 		return await(common, specs.Rate{N: 1, Per: max(time.Duration(float64(time.Second)/highest), 1)})
 	}

@@ -32,13 +32,13 @@ func TestHostLimitIsShared(t *testing.T) {
 		"named by both":     {HostLimit{Group: "g", Rate: rate}, HostLimit{Group: "g", IsWebhook: true, Rate: rate}, false, [2]int64{4, 0}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			budgets := NewBudgets(func() int { return 1 }, metrics.Meter{})
+			limiter := NewConnectLimiter(func() int { return 1 }, metrics.Meter{})
 			var admitted [2]atomic.Int64
 			for i, l := range []HostLimit{test.first, test.later} {
-				defer l.Join(budgets)()
+				defer l.Join(limiter)()
 				for range 10 {
 					go func() {
-						if _, err := l.Await(t.Context(), budgets, &metrics.Meter{}, i == 0 && test.areRetries); err == nil {
+						if _, err := l.Await(t.Context(), limiter, &metrics.Meter{}, i == 0 && test.areRetries); err == nil {
 							admitted[i].Add(1)
 						}
 					}()
@@ -54,12 +54,12 @@ func TestHostLimitIsShared(t *testing.T) {
 }
 
 // startRequests starts n requests that end when ctx does, and returns the number that have been admitted so far.
-func startRequests(ctx context.Context, t *testing.T, l HostLimit, budgets *Budgets, n int, areRetries bool) *atomic.Int64 {
-	t.Cleanup(l.Join(budgets))
+func startRequests(ctx context.Context, t *testing.T, l HostLimit, limiter *ConnectLimiter, n int, areRetries bool) *atomic.Int64 {
+	t.Cleanup(l.Join(limiter))
 	var admitted atomic.Int64
 	for range n {
 		go func() {
-			if release, err := l.Await(ctx, budgets, &metrics.Meter{}, areRetries); err == nil {
+			if release, err := l.Await(ctx, limiter, &metrics.Meter{}, areRetries); err == nil {
 				admitted.Add(1)
 				<-ctx.Done()
 				release()
@@ -72,10 +72,10 @@ func startRequests(ctx context.Context, t *testing.T, l HostLimit, budgets *Budg
 
 func TestRateHoldsAfterAWaitForTheCeiling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		budgets := NewBudgets(func() int { return 1 }, metrics.Meter{})
+		limiter := NewConnectLimiter(func() int { return 1 }, metrics.Meter{})
 		hanging, end := context.WithCancel(t.Context())
-		startRequests(hanging, t, HostLimit{Concurrency: 10}, budgets, 10, false)
-		admitted := startRequests(t.Context(), t, HostLimit{Rate: specs.Rate{N: 1, Per: time.Second}, Concurrency: 10}, budgets, 10, false)
+		startRequests(hanging, t, HostLimit{Concurrency: 10}, limiter, 10, false)
+		admitted := startRequests(t.Context(), t, HostLimit{Rate: specs.Rate{N: 1, Per: time.Second}, Concurrency: 10}, limiter, 10, false)
 		time.Sleep(time.Minute)
 		end()
 		if synctest.Wait(); admitted.Load() < 1 || admitted.Load() > 2 {
@@ -86,11 +86,11 @@ func TestRateHoldsAfterAWaitForTheCeiling(t *testing.T) {
 
 func TestRetriesLeaveHalfOfTheCeiling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		budgets := NewBudgets(func() int { return 1 }, metrics.Meter{})
-		startRequests(t.Context(), t, HostLimit{Concurrency: 2}, budgets, 1, true)
-		startRequests(t.Context(), t, HostLimit{Rate: specs.Rate{N: 5, Per: time.Second}, Concurrency: 2}, budgets, 1, true)
+		limiter := NewConnectLimiter(func() int { return 1 }, metrics.Meter{})
+		startRequests(t.Context(), t, HostLimit{Concurrency: 2}, limiter, 1, true)
+		startRequests(t.Context(), t, HostLimit{Rate: specs.Rate{N: 5, Per: time.Second}, Concurrency: 2}, limiter, 1, true)
 		time.Sleep(time.Second)
-		if got := startRequests(t.Context(), t, HostLimit{Concurrency: 2}, budgets, 1, false).Load(); got != 1 {
+		if got := startRequests(t.Context(), t, HostLimit{Concurrency: 2}, limiter, 1, false).Load(); got != 1 {
 			t.Errorf("want 1 healthy request beside the retries, got %d", got)
 		}
 	})

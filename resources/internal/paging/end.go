@@ -39,7 +39,7 @@ type envelope struct {
 
 // readEnvelope returns the envelope of the page with the given number.
 func readEnvelope(p Page, number int) envelope {
-	e := envelope{statuses: map[string]string{}, hasNext: HasNextLink(p.Answer) || FindNextMember(p.Data, number) != ""}
+	e := envelope{statuses: map[string]string{}, hasNext: HasNextLink(p.Response) || FindNextMember(p.Data, number) != ""}
 	visitEnvelope(p.Data, "data", maxEnvelopeDepth, func(path, name string, value any) {
 		name = normalizeName(name)
 		_, isBool := value.(bool)
@@ -103,7 +103,7 @@ func isEmpty(value any) bool {
 func (pg *Pager) CheckEmptyPage(p Page, hasList bool, items string) error {
 	before := pg.prevEnvelope
 	wasAnnounced := before.hasNext || !before.hasPagination && (pg.plan.hasNext || pg.plan.pageType != ByPage || before.itemTotal > pg.itemsRead)
-	if pg.Number == 1 || p.Answer.Status == http.StatusNoContent || !wasAnnounced {
+	if pg.Number == 1 || p.Response.Status == http.StatusNoContent || !wasAnnounced {
 		return nil
 	}
 	now := readEnvelope(p, pg.Number)

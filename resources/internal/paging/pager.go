@@ -40,11 +40,11 @@ type Pager struct {
 
 // Page is the response to a Pager's current request.
 type Page struct {
-	Answer *polling.Answer
-	Sum    [sha256.Size]byte // of the body
-	Data   any               // the parsed body, or nil
-	Items  int               // how many it lists
-	Next   any               // the result of pagination.next
+	Response *polling.Response
+	Sum      [sha256.Size]byte // of the body
+	Data     any               // the parsed body, or nil
+	Items    int               // how many it lists
+	Next     any               // the result of pagination.next
 }
 
 // Begin returns a Pager at the first page. hidden gets what is computed from secrets. The error is a *pipeline.Failure.
@@ -66,9 +66,9 @@ func (pg *Pager) URL() *url.URL { return pg.current.url }
 // StartedAt returns the time that the first page's request has.
 func (pg *Pager) StartedAt() time.Time { return pg.first.values.Time }
 
-// MakeQuestion returns the request for the current page.
-func (pg *Pager) MakeQuestion(v polling.Validators) polling.Question {
-	return polling.Question{URL: pg.current.url.String(), Body: pg.current.body, Validators: v, Fill: pg.fillRequest}
+// MakeRequest returns the request for the current page.
+func (pg *Pager) MakeRequest(v polling.Validators) polling.Request {
+	return polling.Request{URL: pg.current.url.String(), Body: pg.current.body, Validators: v, Fill: pg.fillRequest}
 }
 
 // SavePosition returns a Pager with which a later poll can read the current page again.
@@ -130,7 +130,7 @@ func (pg *Pager) hashRequest(q *request) uint64 {
 
 // nextRequest returns the request for the page after p, or nil if p is the last page.
 func (pg *Pager) nextRequest(p Page) (*request, error) {
-	plan, a, value := pg.plan, p.Answer, p.Next
+	plan, resp, value := pg.plan, p.Response, p.Next
 	nextText, ok := pipeline.FormatScalar(value)
 	hasMore, isBool := value.(bool)
 	if !ok && !isBool || hasMore && plan.pageType != ByPage {
@@ -139,9 +139,9 @@ func (pg *Pager) nextRequest(p Page) (*request, error) {
 	switch {
 	case plan.pageType == ByLink:
 		if !plan.hasNext {
-			nextText = findNextLink(a.Header.Values("Link"))
+			nextText = findNextLink(resp.Header.Values("Link"))
 		}
-		return pg.requestForLink(a, nextText)
+		return pg.requestForLink(resp, nextText)
 	case plan.pageType == ByToken && nextText != "":
 		return pg.requestForToken(value)
 	case plan.pageType != ByPage, plan.hasNext && !hasMore && nextText == "", !plan.hasNext && p.Items == 0:
@@ -150,12 +150,12 @@ func (pg *Pager) nextRequest(p Page) (*request, error) {
 	return pg.requestForToken(strconv.Itoa(pg.first.findNumber(plan.param) + pg.Number))
 }
 
-// requestForLink returns the request for a link relative to the response a, or nil if link is empty.
-func (pg *Pager) requestForLink(a *polling.Answer, link string) (*request, error) {
+// requestForLink returns the request for a link relative to the response resp, or nil if link is empty.
+func (pg *Pager) requestForLink(resp *polling.Response, link string) (*request, error) {
 	if link == "" {
 		return nil, nil
 	}
-	to, err := a.URL.Parse(link)
+	to, err := resp.URL.Parse(link)
 	if err != nil {
 		return nil, errors.New("read the link to the next page: its URL is malformed")
 	}

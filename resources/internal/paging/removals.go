@@ -62,7 +62,7 @@ type Decision[K comparable] struct {
 
 // CheckMaxRemoval validates the field max_removal.
 func CheckMaxRemoval(fraction float64) error {
-	return specs.WrongIf(fraction < 0 || fraction > 1, "max_removal", "is out of range; it must be from 0 to 1")
+	return specs.InvalidIf(fraction < 0 || fraction > 1, "max_removal", "is out of range; it must be from 0 to 1")
 }
 
 // Decide returns which of the missing entries the list proves to be gone. known is the number of entries before the pass,

@@ -78,13 +78,13 @@ func (p *Plan) checkPagination() error {
 	movesStart := p.isSigned && p.pageType == ByPage &&
 		p.hasPlaceholder(func(t Template) bool { return t.Uses("cursor") && t.Uses("time") && !placeholder.UsesCredentials(t) })
 	return errors.Join(
-		specs.WrongIf(movesStart, "pagination",
+		specs.InvalidIf(movesStart, "pagination",
 			"would skip items: each signed page has its own time, which moves the start of the list; in the placeholder with cursor, write poll_time for time"),
-		specs.WrongIf(!needsParam && p.param != "", "pagination.param", unused),
-		specs.WrongIf(p.pageType == None && p.hasNext, "pagination.next", unused),
-		specs.WrongIf(needsParam && p.param == "" && !p.Uses("next") && !p.Uses("page"), "pagination.param",
+		specs.InvalidIf(!needsParam && p.param != "", "pagination.param", unused),
+		specs.InvalidIf(p.pageType == None && p.hasNext, "pagination.next", unused),
+		specs.InvalidIf(needsParam && p.param == "" && !p.Uses("next") && !p.Uses("page"), "pagination.param",
 			`is missing; name the query parameter that selects a page, such as "page"`),
-		specs.WrongIf(p.pageType == ByToken && !p.hasNext, "pagination.next",
+		specs.InvalidIf(p.pageType == ByToken && !p.hasNext, "pagination.next",
 			`is missing; set an expression that returns the next page's token, such as "data.next"`),
 	)
 }

@@ -31,7 +31,7 @@ func (s *Spec[E]) CheckLastPage(p Page, number int) error {
 	if number > 1 && p.Items == 0 || s.Next.String() == "false" {
 		return nil
 	}
-	if HasNextLink(p.Answer) {
+	if HasNextLink(p.Response) {
 		return fmt.Errorf(`the Link header of page %d names a next page; set pagination to {"type": "link"} %s`, number, onlyFirst)
 	}
 	if member := FindNextMember(p.Data, number); member != "" {
@@ -41,7 +41,7 @@ func (s *Spec[E]) CheckLastPage(p Page, number int) error {
 }
 
 // HasNextLink reports whether the Link header of a response names a next page.
-func HasNextLink(a *polling.Answer) bool { return findNextLink(a.Header.Values("Link")) != "" }
+func HasNextLink(resp *polling.Response) bool { return findNextLink(resp.Header.Values("Link")) != "" }
 
 // FindNextMember returns the path of a member by which the page with the given number seems to announce another, such
 // as data.links.next, or "". A member such as "has_more": false overrides the others.

@@ -32,14 +32,14 @@ type Attempt struct {
 // Await waits until the attempt may be made, and returns its turn, which has begun. The caller must end the turn, and
 // call release when the connection has ended or could not be made. The error is the cause of ctx, an error of Prepare,
 // or limit.ErrSkipped.
-func (a *Attempt) Await(ctx context.Context, budgets *pacing.Budgets, servers *limit.Servers) (_ *limit.Turn, release func(), err error) {
+func (a *Attempt) Await(ctx context.Context, limiter *pacing.ConnectLimiter, servers *limit.Servers) (_ *limit.Turn, release func(), err error) {
 	group := cmp.Or(a.Limit.Group, a.Server)
-	release, err = budgets.Enter(ctx, group, a.Limit, a.showLimitWait)
+	release, err = limiter.Enter(ctx, group, a.Limit, a.showLimitWait)
 	if err != nil {
 		return nil, nil, err
 	}
 	a.Show(control.StateConnecting, nil)
-	turn, err := a.awaitTurn(limit.WithWaitObserver(ctx, a.showWait), budgets, servers, group)
+	turn, err := a.awaitTurn(limit.WithWaitObserver(ctx, a.showWait), limiter, servers, group)
 	if err != nil {
 		release()
 		return nil, nil, err
@@ -49,7 +49,7 @@ func (a *Attempt) Await(ctx context.Context, budgets *pacing.Budgets, servers *l
 }
 
 // awaitTurn calls Prepare and waits for the server's window.
-func (a *Attempt) awaitTurn(ctx context.Context, budgets *pacing.Budgets, servers *limit.Servers, group string) (*limit.Turn, error) {
+func (a *Attempt) awaitTurn(ctx context.Context, limiter *pacing.ConnectLimiter, servers *limit.Servers, group string) (*limit.Turn, error) {
 	admittedAt := time.Now()
 	if a.Prepare != nil {
 		if err := a.Prepare(ctx); err != nil {
@@ -61,7 +61,7 @@ func (a *Attempt) awaitTurn(ctx context.Context, budgets *pacing.Budgets, server
 		return turn, err
 	}
 	// Attempts that the limit has spread over a long time may now get their turns together, so they are spread again.
-	if _, err := budgets.Enter(ctx, "delayed "+group, pacing.ConnectLimit{Rate: a.Limit.Rate, Burst: a.Limit.Burst}, func(error) {}); err != nil {
+	if _, err := limiter.Enter(ctx, "delayed "+group, pacing.ConnectLimit{Rate: a.Limit.Rate, Burst: a.Limit.Burst}, func(error) {}); err != nil {
 		turn.Cancel()
 		return nil, err
 	}

@@ -20,7 +20,7 @@ import (
 func TestConnectLimitHoldsAfterAStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const rate, burst = 20, 5
-		budgets, servers := pacing.NewBudgets(func() int { return 1 }, metrics.Meter{}), &limit.Servers{}
+		limiter, servers := pacing.NewConnectLimiter(func() int { return 1 }, metrics.Meter{}), &limit.Servers{}
 		recoversAt, begins := time.Now().Add(20*time.Second), make(chan time.Time, 600)
 		var all sync.WaitGroup
 		for range cap(begins) {
@@ -33,7 +33,7 @@ func TestConnectLimitHoldsAfterAStall(t *testing.T) {
 						}
 					},
 				}
-				turn, release, err := a.Await(t.Context(), budgets, servers)
+				turn, release, err := a.Await(t.Context(), limiter, servers)
 				if err != nil {
 					t.Error(err)
 					return

@@ -32,14 +32,14 @@ type Connector struct {
 	Key      cluster.Key    // without an ID if the connection is shared
 	Reporter Reporter
 	Gauge    *Gauge // nil if the Reporter counts the connection
-	Backoff  pacing.Pauses
+	Backoff  pacing.ReconnectDelays
 	Secrets  *secrets.Set // identifies the account; nil for none
 	// PausedFor adds up the time that Admit has waited for a paused host. The caller may reset it.
 	PausedFor time.Duration
 	// IsRetry means that an operator's retry has caused the run, so its first attempt ends the server's cooldowns.
 	IsRetry bool
 
-	history     limit.History
+	history     limit.AttemptHistory
 	turn        *limit.Turn // of the attempt in progress, or nil
 	lastErr     error       // of the last attempt that was made, if that is known
 	retriedAuth bool        // the last attempt followed a renewal of the credentials
@@ -54,8 +54,8 @@ func (f *Feed) NewConnector(servers *limit.Servers, r *pacing.Reconnect, past *c
 		failures = past.Attempts
 	}
 	return Connector{
-		Env: f.env, Servers: servers, Key: f.key, Reporter: f, Gauge: &f.Gauge, Backoff: r.Pauses(failures), Secrets: f.Tokens.Secrets,
-		IsRetry: f.Guard().IsRetry(),
+		Env: f.env, Servers: servers, Key: f.key, Reporter: f, Gauge: &f.Gauge, Backoff: r.Delays(failures), Secrets: f.Tokens.Secrets,
+		IsRetry: f.Hooks().IsRetry(),
 	}
 }
 
@@ -129,7 +129,7 @@ func (c *Connector) Admit(ctx context.Context, a Attempt) (release func(), _ *Fa
 	if !c.hasTried {
 		cpu = limit.FindCPU(ctx)
 		if c.IsRetry {
-			c.Env.Budgets.Cooldowns.End(a.Server, c.Secrets.HashCredentials())
+			c.Env.ConnectLimiter.Cooldowns.End(a.Server, c.Secrets.HashCredentials())
 		}
 	}
 	a.Show, a.History, c.hasTried = c.showTrying, &c.history, true
@@ -146,7 +146,7 @@ func (c *Connector) Admit(ctx context.Context, a Attempt) (release func(), _ *Fa
 			isProbe, err = c.awaitPausedHost(ctx, a.Server)
 		}
 		if err == nil {
-			c.turn, release, err = a.Await(ctx, c.Env.Budgets, c.Servers)
+			c.turn, release, err = a.Await(ctx, c.Env.ConnectLimiter, c.Servers)
 		}
 		if f, ok := err.(*Failure); ok { //nolint:errorlint // Prepare returns it unwrapped
 			return nil, f

@@ -19,13 +19,13 @@ var errHostPaused = errors.New("the server reported too many requests for severa
 
 // RecordResponse tells the node's limit.Cooldowns how server has responded. f is nil for a success.
 func (c *Connector) RecordResponse(server string, f *Failure) {
-	cooldowns := &c.Env.Budgets.Cooldowns
+	cooldowns := &c.Env.ConnectLimiter.Cooldowns
 	switch {
 	case f == nil:
 		if c.wasServed = true; cooldowns.HasRefused(server) {
 			cooldowns.RecordServed(server, c.Secrets.HashCredentials())
 		}
-	case httpx.TooMany(f.Status):
+	case httpx.IsRateLimit(f.Status):
 		c.wasServed = false
 		cooldowns.Begin(server, c.Secrets.HashCredentials(), f.MinDelay)
 	}
@@ -34,7 +34,7 @@ func (c *Connector) RecordResponse(server string, f *Failure) {
 // checkCooldown returns a Failure while server has asked this account to wait, and reports whether it is paused for
 // all.
 func (c *Connector) checkCooldown(server string) (_ *Failure, isPaused bool) {
-	cooldowns := &c.Env.Budgets.Cooldowns
+	cooldowns := &c.Env.ConnectLimiter.Cooldowns
 	if !cooldowns.HasRefused(server) {
 		return nil, false
 	}
@@ -53,5 +53,5 @@ func (c *Connector) awaitPausedHost(ctx context.Context, server string) (isProbe
 	defer func(began time.Time) { c.PausedFor += time.Since(began) }(time.Now())
 	c.showTrying(control.StateWaiting, nil)
 	defer times.CallAfter(longPause, func() { c.showTrying(control.StateWaiting, errHostPaused) })()
-	return c.Env.Budgets.Cooldowns.Await(ctx, server, c.wasServed)
+	return c.Env.ConnectLimiter.Cooldowns.Await(ctx, server, c.wasServed)
 }

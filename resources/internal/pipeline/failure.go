@@ -65,13 +65,13 @@ func (f *Failure) Unwrap() error { return f.Err }
 
 // IsTemporary reports whether a request got no response, or one that means "try later".
 func (f *Failure) IsTemporary() bool {
-	return f.Status == 0 || f.Status >= http.StatusInternalServerError || httpx.TooMany(f.Status) ||
+	return f.Status == 0 || f.Status >= http.StatusInternalServerError || httpx.IsRateLimit(f.Status) ||
 		f.Status == http.StatusRequestTimeout || f.Status == http.StatusTooEarly
 }
 
 // NextDelay advances backoff and returns the delay before the next attempt. f.Retry is not RetryNow,
 // RetryInNextRun or RetryNever.
-func (f *Failure) NextDelay(backoff *pacing.Pauses) time.Duration {
+func (f *Failure) NextDelay(backoff *pacing.ReconnectDelays) time.Duration {
 	if f.Retry == RetryRoutine {
 		backoff.Reset()
 	}
@@ -125,10 +125,10 @@ func ClassifyError(err error) *Failure {
 
 // Response is an HTTP response with an unexpected status.
 type Response struct {
-	Status int
-	Header http.Header
-	Body   []byte        // its beginning
-	Asked  time.Duration // the delay that the headers request
+	Status     int
+	Header     http.Header
+	Body       []byte        // its beginning
+	RetryAfter time.Duration // the delay that the headers request
 	// Anonymous means that the request went to another origin and had no credentials, so the spec's may be valid.
 	Anonymous bool
 	// HasLogin means that the request had a token from a login. The caller replaces a refused token, and only the token
@@ -139,17 +139,17 @@ type Response struct {
 
 // ClassifyResponse returns the Failure for a response. action describes the request in the error message.
 func ClassifyResponse(action string, r Response) *Failure {
-	f := NewFailure(RetryBackoff, "%s: the server responded %d %s%s", action, r.Status, http.StatusText(r.Status), httpx.Said(r.Body))
-	f.Status, f.MinDelay = r.Status, r.Asked
+	f := NewFailure(RetryBackoff, "%s: the server responded %d %s%s", action, r.Status, http.StatusText(r.Status), httpx.FormatServerMessage(r.Body))
+	f.Status, f.MinDelay = r.Status, r.RetryAfter
 	forbidden := r.Status == http.StatusForbidden
 	denied := forbidden || r.Status == http.StatusUnauthorized
 	switch location := r.Header.Get("Location"); {
 	case !r.Anonymous && r.Rules.MatchResponse(r.Status, r.Header, r.Body):
 		f.RejectCredentials()
 		f.Err = fmt.Errorf("%w; %w", f.Err, relink.ErrDeclared)
-	case forbidden && r.Asked == 0 && bytes.Contains(bytes.ToLower(r.Body), []byte("rate limit")):
+	case forbidden && r.RetryAfter == 0 && bytes.Contains(bytes.ToLower(r.Body), []byte("rate limit")):
 		f.Result, f.MinDelay = metrics.ConnectThrottled, time.Minute // some of GitHub's rate limit responses have no header
-	case httpx.TooMany(r.Status), r.Status == http.StatusServiceUnavailable, r.Asked > 0 && r.Status != http.StatusUnauthorized:
+	case httpx.IsRateLimit(r.Status), r.Status == http.StatusServiceUnavailable, r.RetryAfter > 0 && r.Status != http.StatusUnauthorized:
 		f.Result = metrics.ConnectThrottled
 	case r.Anonymous:
 		f.Err = fmt.Errorf("%w; the request went to this other origin, which does not receive headers and auth; to send them, make it the url", f.Err)

@@ -35,7 +35,7 @@ func TestOnlyRejectedCredentialsAreAuthFailed(t *testing.T) {
 		"401":                    {classify(Response{Status: 401}), true, RetryAuth},
 		"403":                    {classify(Response{Status: 403}), true, RetryAuth},
 		"403 for a rate limit":   {classify(Response{Status: 403, Body: []byte("API Rate Limit exceeded")}), false, RetryBackoff},
-		"403 with Retry-After":   {classify(Response{Status: 403, Asked: time.Minute}), false, RetryBackoff},
+		"403 with Retry-After":   {classify(Response{Status: 403, RetryAfter: time.Minute}), false, RetryBackoff},
 		"401 of another origin":  {classify(Response{Status: 401, Anonymous: true}), false, RetryBackoff},
 		"403 of a firewall":      {classify(Response{Status: 403, Header: http.Header{"Content-Type": {"text/html"}}}), false, RetryAuth},
 		"404":                    {classify(Response{Status: 404}), false, RetryBackoff},

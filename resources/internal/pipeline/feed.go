@@ -94,7 +94,7 @@ func Open(ctx context.Context, env *kindenv.Env, c cluster.Claim, config Config)
 	}
 	f := &Feed{
 		env: env, ctx: ctx, config: config, key: c.Key, epoch: c.Epoch, node: unique.Make(c.Node),
-		Tokens: tokens.NewCache(ctx, env.Book, c), pacer: limit.NewPacer(ctx),
+		Tokens: tokens.NewCache(ctx, env.Batcher, c), pacer: limit.NewPacer(ctx),
 	}
 	f.SetReplays(config.Replays)
 	f.SetHasPosition(config.Replays)

@@ -52,7 +52,7 @@ func newRig(t *testing.T, rules string, c cluster.Claim) *rig {
 	}
 	meter := r.count.Meter
 	env := newEnv(meter, sink.Output{Receive: r.receive})
-	env.Book = statetest.Run(t, state.EmptyStore{})
+	env.Batcher = statetest.Run(t, state.EmptyStore{})
 	c.Key, c.Epoch, c.Held = cluster.Key{Kind: "test", ID: "a"}, 7, t.Context()
 	c.Report = func(c cluster.Condition) {
 		r.mu.Lock()

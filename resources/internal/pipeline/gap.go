@@ -37,7 +37,7 @@ func (f *Feed) FindGapBefore(c cluster.Claim) *sink.Gap {
 	if c.Change != cluster.ChangeNew {
 		return g
 	}
-	switch origin, err := control.ReadOrigin(f.ctx, f.env.Book.Store(), f.key); {
+	switch origin, err := control.ReadOrigin(f.ctx, f.env.Batcher.Store(), f.key); {
 	case err != nil:
 		return &sink.Gap{Reason: "the resource may have been removed and put again; etcd could not be asked"}
 	case origin.Pruned != 0:

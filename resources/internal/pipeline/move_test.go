@@ -54,7 +54,7 @@ var (
 // movingFeed is a Feed with a node that wants to move it. It must be used in a synctest bubble.
 type movingFeed struct {
 	*Feed
-	guard          stall.Guard
+	hooks          stall.Hooks
 	sink           atomic.Pointer[sinkState]
 	condition      atomic.Pointer[cluster.Condition]
 	read, accepted atomic.Int64
@@ -99,7 +99,7 @@ func (f *movingFeed) open(t *testing.T, config Config, to string, state sinkStat
 	f.loseClaim = loseClaim
 	ctx, cancel := context.WithCancel(held)
 	report := func(c cluster.Condition) { f.condition.Store(&c) }
-	f.Feed = Open(ctx, env, cluster.Claim{Key: cluster.Key{Kind: "test", ID: "a"}, Held: held, Report: report, Guard: &f.guard}, config)
+	f.Feed = Open(ctx, env, cluster.Claim{Key: cluster.Key{Kind: "test", ID: "a"}, Held: held, Report: report, Hooks: &f.hooks}, config)
 	f.Show(cluster.Condition{State: control.StateConnected})
 	f.stop = sync.OnceFunc(func() {
 		cancel()
@@ -136,10 +136,10 @@ func (f *movingFeed) startReading(n int, pause time.Duration) {
 }
 
 // askFor asks as a node does, until the feed may move or d has passed.
-func (f *movingFeed) askFor(d time.Duration) stall.Verdict {
+func (f *movingFeed) askFor(d time.Duration) stall.MoveVerdict {
 	for end := time.Now().Add(d); ; time.Sleep(100 * time.Millisecond) {
 		synctest.Wait()
-		if v := f.guard.JudgeMove(); v != stall.Stay || time.Now().After(end) {
+		if v := f.hooks.JudgeMove(); v != stall.Stay || time.Now().After(end) {
 			return v
 		}
 	}
@@ -154,7 +154,7 @@ func TestWhichFeedsMayMove(t *testing.T) {
 		to       string
 		sink     sinkState
 		messages int
-		want     stall.Verdict
+		want     stall.MoveVerdict
 	}{
 		"empty":                   {plainSocket, oneByOne, silentSink, 0, stall.MoveWhenEmpty},
 		"no answer":               {plainSocket, oneByOne, silentSink, 1, stall.Stay},
@@ -223,7 +223,7 @@ func TestAFeedThatIsBehindStays(t *testing.T) {
 		config Config
 		burst  int
 		pause  time.Duration
-		want   stall.Verdict
+		want   stall.MoveVerdict
 	}{
 		"a growing backlog":       {plainSocket, 0, 70 * time.Millisecond, stall.Stay},
 		"a full buffer":           {blocked, 0, 50 * time.Millisecond, stall.Stay},
@@ -263,7 +263,7 @@ func TestAFeedThatIsCutOffMoves(t *testing.T) {
 		config  Config
 		sink    sinkState
 		downFor time.Duration
-		want    stall.Verdict
+		want    stall.MoveVerdict
 	}{
 		"a socket":            {fullSocket, silentSink, time.Hour, stall.Move},
 		"an offline server":   {plainSocket, silentSink, time.Hour, stall.Stay},
@@ -298,7 +298,7 @@ func TestABusyFeedMovesWithoutALoss(t *testing.T) {
 					f.sink.Store(&state)
 					defer time.AfterFunc(10*time.Second, func() { f.sink.Store(&healthySink) }).Stop()
 					time.Sleep(50 * time.Millisecond)
-					f.guard.SetStop(stall.Stop{FlushUntil: time.Now().Add(flushTime), IsOptional: true})
+					f.hooks.SetStop(stall.Stop{FlushUntil: time.Now().Add(flushTime), IsOptional: true})
 					began := time.Now()
 					f.stop()
 					if took := time.Since(began); f.accepted.Load() != f.read.Load() || took > 12*time.Second {

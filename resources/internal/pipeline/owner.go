@@ -66,7 +66,7 @@ func (o *owner) Discarded(n int) {
 		o.discarded.Add(int32(n))
 	} else {
 		(*Feed)(o).ShowDiscardedAsLost(n)
-		o.buffer.Guard.AddLost(n)
+		o.buffer.Hooks.AddLost(n)
 	}
 }
 

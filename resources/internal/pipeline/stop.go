@@ -23,7 +23,7 @@ func (f *Feed) CloseBuffer(completeUntil *time.Time) {
 	if f.config.FindPlace != nil {
 		left.Place = f.config.FindPlace(f.limitToFailure(f.Position()))
 	}
-	f.Guard().PutLeftover(&stall.Leftover{Messages: left, Count: left.Count(), Discard: func() {
+	f.Hooks().PutLeftover(&stall.Leftover{Messages: left, Count: left.Count(), Discard: func() {
 		f.env.Meter.Drop(f.key.Kind, metrics.DropStopped, left.Count())
 		f.Log(slog.LevelWarn, "messages lost", "count", left.Count(), "err", errStopped)
 	}})
@@ -31,10 +31,10 @@ func (f *Feed) CloseBuffer(completeUntil *time.Time) {
 
 // restoreLeftover shows the messages that the last run's stop has lost, and queues those that it has left to this run.
 func (f *Feed) restoreLeftover() {
-	if lost := f.Guard().TakeLost(); lost > 0 {
+	if lost := f.Hooks().TakeLost(); lost > 0 {
 		f.status.addTrouble(lost, errStopped) // the last run has logged and counted them
 	}
-	left := f.Guard().TakeLeftover()
+	left := f.Hooks().TakeLeftover()
 	if left == nil {
 		return
 	}
@@ -74,7 +74,7 @@ func (f *Feed) awaitGrace(extended context.Context, end func()) {
 	}
 	position := f.Position()
 	limit.CallAfter(extended, timeouts.SinkFlush.Duration(), func() {
-		stop := f.Guard().FindStop()
+		stop := f.Hooks().FindStop()
 		if stop.MayFlush() && extended.Err() == nil && (stop.IsOptional || f.Position() > position) {
 			f.awaitGrace(extended, end)
 		} else {
@@ -83,8 +83,8 @@ func (f *Feed) awaitGrace(extended context.Context, end func()) {
 	})
 }
 
-// Guard returns the run's Guard.
-func (f *Feed) Guard() *stall.Guard { return f.buffer.Guard }
+// Hooks returns the run's Hooks.
+func (f *Feed) Hooks() *stall.Hooks { return f.buffer.Hooks }
 
 // DeliveryContext returns a context that ends when the feed may send nothing more.
 func (f *Feed) DeliveryContext() context.Context { return f.deliveryCtx }

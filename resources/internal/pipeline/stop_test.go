@@ -18,7 +18,7 @@ const flushTime = 18 * time.Second
 // stopByPlan ends the run as a drain does, and returns how long that took.
 func (f *movingFeed) stopByPlan() time.Duration {
 	began := time.Now()
-	f.guard.SetStop(stall.Stop{FlushUntil: began.Add(flushTime)})
+	f.hooks.SetStop(stall.Stop{FlushUntil: began.Add(flushTime)})
 	f.stop()
 	return time.Since(began)
 }
@@ -88,9 +88,9 @@ func TestALostClaimEndsAFlushAtOnce(t *testing.T) {
 
 // stopForEdit ends the run as an edit of its sink does, and returns what it leaves to the next run.
 func (f *movingFeed) stopForEdit() *stall.Leftover {
-	f.guard.SetStop(stall.Stop{FlushUntil: time.Now().Add(flushTime), KeepsBuffer: true})
+	f.hooks.SetStop(stall.Stop{FlushUntil: time.Now().Add(flushTime), KeepsBuffer: true})
 	f.stop()
-	return f.guard.TakeLeftover()
+	return f.hooks.TakeLeftover()
 }
 
 // The new buffer is too small for the messages, and its limit must apply only to new ones.
@@ -109,7 +109,7 @@ func TestAnEditOfTheSinkKeepsTheBuffer(t *testing.T) {
 			old.startReading(20, 0)
 			synctest.Sleep(time.Second)
 			stoppedAt, f := time.Now(), &movingFeed{}
-			f.guard.PutLeftover(old.stopForEdit())
+			f.hooks.PutLeftover(old.stopForEdit())
 			took := time.Since(stoppedAt)
 			f.open(t, small, oneByOne, healthySink)
 			synctest.Sleep(time.Minute)

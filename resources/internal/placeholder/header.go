@@ -12,9 +12,10 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/net/http/httpguts"
+
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/resources/internal/expr"
-	"golang.org/x/net/http/httpguts"
 )
 
 // Headers is a spec's field "headers".
@@ -51,11 +52,11 @@ func (h Headers[E]) Check(field string, defined Secrets, hasToken bool, own ...s
 		t, path := h[name].Template, field+"."+name
 		switch {
 		case !httpguts.ValidHeaderFieldName(name):
-			wrong = append(wrong, specs.Wrong(field, fmt.Sprintf("has the name %q; use letters, digits and dashes", name)))
+			wrong = append(wrong, specs.Invalid(field, fmt.Sprintf("has the name %q; use letters, digits and dashes", name)))
 		case slices.ContainsFunc(own, func(s string) bool { return strings.EqualFold(s, name) }):
-			wrong = append(wrong, specs.Wrong(field, fmt.Sprintf("has %s, which a spec cannot set; remove it", name)))
+			wrong = append(wrong, specs.Invalid(field, fmt.Sprintf("has %s, which a spec cannot set; remove it", name)))
 		case t == nil && !httpguts.ValidHeaderFieldValue(value):
-			wrong = append(wrong, specs.Wrong(path, "contains a line break or another control character; remove it"))
+			wrong = append(wrong, specs.Invalid(path, "contains a line break or another control character; remove it"))
 		}
 		wrong = append(wrong, t.Check(path, defined), CheckTextToken(path, t, hasToken))
 	}

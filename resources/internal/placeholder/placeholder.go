@@ -39,7 +39,7 @@ func findCommon(values any) *Common { return values.(interface{ common() *Common
 func Check[E any](field string, t Template[E], defined Secrets) error {
 	needsWhole := slices.ContainsFunc(t.Members("request"), func(name string) bool { return name != "time" })
 	return errors.Join(t.Check(field, defined),
-		specs.WrongIf(needsWhole, field, "uses a part of request that only headers see, because they are filled in last; this field has request.time"))
+		specs.InvalidIf(needsWhole, field, "uses a part of request that only headers see, because they are filled in last; this field has request.time"))
 }
 
 // lacksToken is the problem of a field that uses token in a request without one.
@@ -48,14 +48,14 @@ const lacksToken = `uses token, but this request has no auth of the type "login"
 
 // CheckToken returns a spec error if t uses token although its request has none.
 func CheckToken[E any](field string, t Template[E], hasToken bool) error {
-	return specs.WrongIf(!hasToken && t.Uses("token"), field, lacksToken)
+	return specs.InvalidIf(!hasToken && t.Uses("token"), field, lacksToken)
 }
 
 // CheckTextToken is CheckToken for a result of ParseText. The error lets a running resource go on with a literal
 // ${token}.
 func CheckTextToken[E any](field string, t Template[E], hasToken bool) error {
 	if !hasToken && t.Uses("token") {
-		return specs.Overlooked(field, lacksToken)
+		return specs.Tolerated(field, lacksToken)
 	}
 	return nil
 }
@@ -70,7 +70,7 @@ func ParseText[E any](field, text string) (t Template[E], err error) {
 		return nil, nil
 	}
 	if err := t.UnmarshalText([]byte(text)); err != nil {
-		return nil, specs.Overlooked(field, describeUnfilled(err))
+		return nil, specs.Tolerated(field, describeUnfilled(err))
 	}
 	return t, nil
 }

@@ -136,7 +136,7 @@ func TestWrongPlaceholdersAreRefused(t *testing.T) {
 		{"header", "${jwt(key, {a: 1})}", "unknown name key", true},
 	} {
 		_, err := fillIn(c.place, c.source, "..", nil)
-		if err == nil || !strings.Contains(err.Error(), c.want) || cluster.IsOverlooked(err) != c.keepsRunning {
+		if err == nil || !strings.Contains(err.Error(), c.want) || cluster.IsTolerated(err) != c.keepsRunning {
 			t.Errorf("%s %s: got %v; want %s, with which a resource keeps running: %t", c.place, c.source, err, c.want, c.keepsRunning)
 		}
 	}

@@ -20,7 +20,7 @@ func (s Secrets) Check(field string) error {
 	var wrong []error
 	for _, name := range slices.Sorted(maps.Keys(s)) {
 		if value, written := s[name].Written(); written && value == "" {
-			wrong = append(wrong, specs.Overlooked(field+"."+name, `is empty; set it to {"from_env": "NAME"} or {"from_file": "/path"}`))
+			wrong = append(wrong, specs.Tolerated(field+"."+name, `is empty; set it to {"from_env": "NAME"} or {"from_file": "/path"}`))
 		}
 	}
 	return errors.Join(wrong...)

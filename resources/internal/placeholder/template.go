@@ -254,7 +254,7 @@ func missingSecret(field, placeholder string) error {
 	if strings.HasPrefix(field, "auth.") { // a login has its own
 		list = "auth.secrets"
 	}
-	return specs.Wrong(field, fmt.Sprintf(`uses %s, which is not in %q; add it there, such as {"from_env": "NAME"}`, placeholder, list))
+	return specs.Invalid(field, fmt.Sprintf(`uses %s, which is not in %q; add it there, such as {"from_env": "NAME"}`, placeholder, list))
 }
 
 // Uses reports whether any placeholder refers to the given field of E.

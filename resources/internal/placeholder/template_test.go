@@ -65,7 +65,7 @@ func TestErrorsOfChecksArePlacedInLinearTime(t *testing.T) {
 	expectLinear(t, "errors", func(n int) func() {
 		var errs []error
 		for i := range n {
-			errs = append(errs, specs.Wrong(fmt.Sprintf("list[%d]", i), "is wrong"))
+			errs = append(errs, specs.Invalid(fmt.Sprintf("list[%d]", i), "is wrong"))
 		}
 		spec := []byte(`{"list": [` + strings.Repeat("1,", n) + "1]}")
 		return func() {
@@ -73,7 +73,7 @@ func TestErrorsOfChecksArePlacedInLinearTime(t *testing.T) {
 				List []int `json:"list"`
 			}
 			err := specs.Decode(spec, &into, func() error { return errors.Join(errs...) })
-			if wrong, _ := errors.AsType[*specs.Mistakes](err); wrong == nil || len(wrong.All) != specs.MaxErrors {
+			if invalid, _ := errors.AsType[*specs.Errors](err); invalid == nil || len(invalid.All) != specs.MaxErrors {
 				t.Fatalf("got %v; want %d errors", err, specs.MaxErrors)
 			}
 		}

@@ -40,16 +40,16 @@ func (u *URL[E]) Parse(raw string) error {
 // host, checkURL validates the URL with an asterisk for each placeholder.
 func (u *URL[E]) Compile(field, raw string, defined Secrets, hasToken bool, checkURL func(field, plain string) error) error {
 	if err := u.Parse(raw); err != nil {
-		return specs.Wrong(field, describeUnfilled(err))
+		return specs.Invalid(field, describeUnfilled(err))
 	}
 	errs := errors.Join(Check(field, u.Template, defined), CheckToken(field, u.Template, hasToken))
 	if !HasFixedHost(u.Template) {
-		return errors.Join(errs, specs.Wrong(field, "has a ${…} before its path: an expression can't choose the host"))
+		return errors.Join(errs, specs.Invalid(field, "has a ${…} before its path: an expression can't choose the host"))
 	}
 	var plain strings.Builder
 	for _, p := range u.Template {
 		if p.secret != "" && !hasPath(plain.String()) {
-			return errors.Join(errs, specs.Wrong(field, "has a ${secret:…} before its path; a secret cannot be part of the scheme, host or port"))
+			return errors.Join(errs, specs.Invalid(field, "has a ${secret:…} before its path; a secret cannot be part of the scheme, host or port"))
 		}
 		plain.WriteString(cmp.Or(p.text, "*"))
 	}

@@ -81,7 +81,7 @@ func (x *exchange) logIn(ctx context.Context) error {
 	}
 	timeout := limit.WithTimeout(ctx, time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout))
 	defer timeout.Cancel()
-	if _, _, err := x.poster.Authorize(timeout); err != nil {
+	if _, _, err := x.client.Authorize(timeout); err != nil {
 		return pipeline.ClassifyError(fmt.Errorf("call %s: %w", x.spec.RedactURL(x.URL), err))
 	}
 	return nil
@@ -107,7 +107,7 @@ func (x *exchange) acquireHost(ctx context.Context) error {
 	if x.isStreaming() { // some servers send no headers before the first event
 		hostLimit.Concurrency = 0
 	}
-	release, err := hostLimit.Await(ctx, x.env.Budgets, &x.env.Meter, x.timedOut)
+	release, err := hostLimit.Await(ctx, x.env.ConnectLimiter, &x.env.Meter, x.timedOut)
 	if err == nil {
 		x.releaseHost = release
 	}

@@ -126,7 +126,7 @@ func (x *exchange) awaitTurn(ctx context.Context, size int, outlastsStop bool) e
 // outlastsStop reports whether a complete response is kept until Claim.Held ends, although the run has stopped. That of
 // a feed is, because its server may not hand the same data out again.
 func (x *exchange) outlastsStop() bool {
-	return x.stream.Memory != nil && x.Events != nil && !x.answer.Streamed
+	return x.stream.Memory != nil && x.Events != nil && !x.resp.Streamed
 }
 
 func (s *Spec) checkBodySize(length int) error {

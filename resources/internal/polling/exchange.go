@@ -25,11 +25,11 @@ import (
 // exchange is one request of a Loop, with its response.
 type exchange struct {
 	*Loop
-	Question
+	Request
 	server      string // the host:port of the URL
 	releaseHost func() // releases the host_limit slot; idempotent
 
-	answer   *Answer
+	resp     *Response
 	conn     net.Conn  // on which the response has arrived
 	result   string    // the label under which the request is counted
 	body     io.Reader // decompressed
@@ -37,7 +37,7 @@ type exchange struct {
 }
 
 // run sends the request, reads the response to its end, and records metrics. The error is a *pipeline.Failure or an
-// error of Question.Events.
+// error of Request.Events.
 func (x *exchange) run(ctx context.Context) error {
 	timeout, startedAt := limit.WithTimeout(x.connector.Bind(ctx), time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout)), time.Now()
 	defer func() {
@@ -51,9 +51,9 @@ func (x *exchange) run(ctx context.Context) error {
 	if x.hasReadBody {
 		err = x.doRequest(timeout)
 	} else {
-		footprint.Apart(func() { err = x.doRequest(timeout) }) // a goroutine that reads a stream keeps a small stack
+		footprint.RunOnTemporaryStack(func() { err = x.doRequest(timeout) }) // a goroutine that reads a stream keeps a small stack
 	}
-	x.hasReadBody = err == nil && !x.answer.Streamed
+	x.hasReadBody = err == nil && !x.resp.Streamed
 	timeout.Stop()
 	x.timedOut = fence.Ended(timeout)
 	if err != nil {
@@ -64,7 +64,7 @@ func (x *exchange) run(ctx context.Context) error {
 		return x.countFailure(time.Since(startedAt), failure)
 	}
 	x.env.Meter.Poll(x.claim.Key.Kind, x.result, time.Since(startedAt))
-	if !x.answer.Streamed {
+	if !x.resp.Streamed {
 		limit.PaceStep(ctx) // before the response is parsed
 		return nil
 	}
@@ -77,7 +77,7 @@ func (x *exchange) run(ctx context.Context) error {
 	}
 	x.env.Meter.Connect(x.claim.Key.Kind, metrics.ConnectOK)
 	defer limit.FindProcessor(ctx).Continue(ctx)
-	return x.readStream(x.Question, x.body, timeout.Cancel)
+	return x.readStream(x.Request, x.body, timeout.Cancel)
 }
 
 // countFailure records a failed request in the metrics, and returns failure.
@@ -111,25 +111,25 @@ func (x *exchange) doRequest(ctx context.Context) error {
 	}
 	x.connector.EndTurn(&pipeline.Failure{Status: resp.Status})
 	x.cleanups = append(x.cleanups, func() { _ = resp.Body.Close() })
-	x.answer = &Answer{
+	x.resp = &Response{
 		URL: resp.URL, Status: resp.Status, Header: resp.Header, Validators: parseValidators(resp.Header),
-		Asked: x.spec.requestedDelay(resp.Header, resp.Status, time.Now()),
+		RetryAfter: x.spec.requestedDelay(resp.Header, resp.Status, time.Now()),
 	}
 	x.result, x.conn = metrics.PollResult(resp.Status), resp.Conn
 	switch notModified := resp.Status == http.StatusNotModified; {
 	case notModified && x.Validators != Validators{}:
-		x.answer.Unchanged = true
+		x.resp.Unchanged = true
 	case notModified || !specs.HasStatus(x.spec.SuccessStatus, resp.Status):
-		x.answer.Body = readErrorBody(resp)
+		x.resp.Body = readErrorBody(resp)
 		failure := x.rejectStatus(resp.Bare)
 		x.connector.RecordResponse(x.server, failure)
 		return failure
 	case resp.Status == http.StatusNoContent && x.isStreaming():
 		failure := pipeline.NewFailure(pipeline.RetryBackoff, "open the stream of %s: the server responded 204 No Content, which asks clients not to reconnect", x.spec.RedactURL(x.URL))
-		failure.MinDelay = max(x.answer.Asked, time.Duration(x.spec.Interval))
+		failure.MinDelay = max(x.resp.RetryAfter, time.Duration(x.spec.Interval))
 		return failure
 	}
-	if x.connector.RecordResponse(x.server, nil); x.answer.Unchanged {
+	if x.connector.RecordResponse(x.server, nil); x.resp.Unchanged {
 		return nil
 	}
 	x.serverTime += time.Since(startedAt)
@@ -137,7 +137,7 @@ func (x *exchange) doRequest(ctx context.Context) error {
 		x.result = metrics.PollFailed
 		return fmt.Errorf("read the response of %s: %w", x.spec.RedactURL(x.URL), explainInterruption(ctx, err))
 	}
-	if a := x.answer; !a.Streamed && !resp.Bare && x.rules.MatchResponse(a.Status, a.Header, a.Body) {
+	if response := x.resp; !response.Streamed && !resp.Bare && x.rules.MatchResponse(response.Status, response.Header, response.Body) {
 		return x.rejectStatus(false)
 	}
 	return nil
@@ -146,11 +146,11 @@ func (x *exchange) doRequest(ctx context.Context) error {
 // rejectStatus returns the failure for x.answer, which has an unexpected status or matches a rule of control. bare means
 // that the request was redirected to another origin and carried no credentials.
 func (x *exchange) rejectStatus(bare bool) *pipeline.Failure {
-	a := x.answer
-	f := pipeline.ClassifyResponse("poll "+x.spec.RedactURL(a.URL.String()), pipeline.Response{
-		Status: a.Status, Header: a.Header, Body: a.Body, Asked: a.Asked, Anonymous: bare, HasLogin: x.spec.Auth.NeedsToken(), Rules: x.rules,
+	resp := x.resp
+	f := pipeline.ClassifyResponse("poll "+x.spec.RedactURL(resp.URL.String()), pipeline.Response{
+		Status: resp.Status, Header: resp.Header, Body: resp.Body, RetryAfter: resp.RetryAfter, Anonymous: bare, HasLogin: x.spec.Auth.NeedsToken(), Rules: x.rules,
 	})
-	if a.Status == http.StatusNotModified {
+	if resp.Status == http.StatusNotModified {
 		f.Err = fmt.Errorf("%w, although the request was not conditional", f.Err)
 	}
 	return f
@@ -174,14 +174,14 @@ func (x *exchange) fetch(ctx context.Context) (*httpclient.Response, error) {
 		r.Default.Set("Content-Type", "application/json")
 	}
 	if x.stream.Framing != stream.SSE {
-		resp, err := x.poster.Fetch(ctx, r)
+		resp, err := x.client.Fetch(ctx, r)
 		if err != nil || resp.Status != http.StatusNotAcceptable || x.Events == nil || x.stream.Mode != stream.Auto || x.spec.Headers.Has("Accept") {
 			return resp, err
 		}
 		_ = resp.Body.Close()
 	}
 	acceptEvents(r.Default)
-	return x.poster.Fetch(ctx, r)
+	return x.client.Fetch(ctx, r)
 }
 
 // openBody detects whether a successful response is a stream, and reads the body if it is not.
@@ -202,10 +202,10 @@ func (x *exchange) openBody(ctx context.Context, resp *httpclient.Response) (err
 			})
 			x.body, x.cleanups = body, append(x.cleanups, stop)
 		}
-		x.answer.Streamed = x.isStreaming()
+		x.resp.Streamed = x.isStreaming()
 	}
-	if !x.answer.Streamed {
-		x.answer.Body, err = x.readBody(ctx, resp.Header)
+	if !x.resp.Streamed {
+		x.resp.Body, err = x.readBody(ctx, resp.Header)
 		x.stream.Finite = err == nil
 	}
 	return err

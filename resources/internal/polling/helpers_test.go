@@ -70,11 +70,11 @@ func open(t *testing.T, to, fields string) (*Loop, func() map[string]int) {
 	count := metertest.New()
 	c := kindenv.Offline()
 	c.Guard.AllowLoopback, c.WorkingNodes, c.Agent = true, func() int { return 2 }, "drm/test"
-	c.Book = statetest.Run(t, state.EmptyStore{})
+	c.Batcher = statetest.Run(t, state.EmptyStore{})
 	c.Meter = count.Meter
 	results := func() map[string]int { return count.Counts("drm_poll_requests_total", "kind", "result") }
 	env := kindenv.New(c)
-	t.Cleanup(env.Clients.Close)
+	t.Cleanup(env.HTTP.Close)
 	return newLoop(t.Context(), env, decodeSpec(t, to, fields), claim("a")), results
 }
 
@@ -86,6 +86,6 @@ func newStream() *stream.Stream { return stream.New(new(stream.Defaults()), "") 
 
 // newLoop returns the Loop of a resource that has never polled.
 func newLoop(ctx context.Context, env *kindenv.Env, spec *Spec, c cluster.Claim) *Loop {
-	cache := tokens.NewCache(ctx, env.Book, cluster.Claim{Held: ctx})
-	return NewLoop(ctx, env, spec, c, cache, Last{}, newStream())
+	cache := tokens.NewCache(ctx, env.Batcher, cluster.Claim{Held: ctx})
+	return NewLoop(ctx, env, spec, c, cache, LastPoll{}, newStream())
 }

@@ -28,7 +28,7 @@ type Loop struct {
 	ctx        context.Context // no new work starts after it ends
 	claim      cluster.Claim   // with Spec cleared
 	spec       *Spec
-	poster     *httpclient.Poster
+	client     *httpclient.Client
 	secrets    *secrets.Set
 	rules      relink.Rules
 	group      string // of host_limit: as named, or the host and port
@@ -49,23 +49,23 @@ type Loop struct {
 
 // Outcome is the result of a poll that did not fail.
 type Outcome struct {
-	Err   error         // why the poll was only partly successful; nil if it was complete
-	Asked time.Duration // see Answer.Asked
+	Err        error         // why the poll was only partly successful; nil if it was complete
+	RetryAfter time.Duration // see Response.RetryAfter
 }
 
 // NewLoop returns the Loop for a run that starts now. It does not connect. spec must have passed Check. cache has the
 // run's tokens and secrets, and events reads the responses that are streams.
-func NewLoop(ctx context.Context, env *kindenv.Env, spec *Spec, c cluster.Claim, cache *tokens.Cache, last Last, events *stream.Stream) *Loop {
+func NewLoop(ctx context.Context, env *kindenv.Env, spec *Spec, c cluster.Claim, cache *tokens.Cache, last LastPoll, events *stream.Stream) *Loop {
 	now := time.Now()
 	l := &Loop{
 		env: env, ctx: ctx, claim: c, spec: spec, schedule: newSchedule(spec, c, now), condition: cluster.Condition{State: control.StateReady},
 		stream: events, group: cmp.Or(spec.HostLimit.Group, httpx.HostOf(spec.URL.Outline)),
-		poster: env.Clients.Open(&httpclient.Target{Endpoint: spec.Endpoint}, spec.Network, 0, cache), secrets: cache.Secrets, rules: cache.Rules,
+		client: env.HTTP.Open(&httpclient.Target{Endpoint: spec.Endpoint}, spec.Network, 0, cache), secrets: cache.Secrets, rules: cache.Rules,
 	}
-	env.Clients.ShareToken(cache, l.poster)
+	env.HTTP.ShareToken(cache, l.client)
 	l.connector = pipeline.Connector{
-		Env: env, Servers: &env.PollServers, Key: c.Key, Reporter: (*reporter)(l), Backoff: events.Reconnect.Pauses(l.schedule.failures),
-		Secrets: cache.Secrets, IsRetry: c.Guard.IsRetry(),
+		Env: env, Servers: &env.PollServers, Key: c.Key, Reporter: (*reporter)(l), Backoff: events.Reconnect.Delays(l.schedule.failures),
+		Secrets: cache.Secrets, IsRetry: c.Hooks.IsRetry(),
 	}
 	if events.Gauge == nil {
 		events.Gauge = pipeline.NewGauge(&env.Meter, c.Key.Kind)
@@ -91,13 +91,13 @@ func NewLoop(ctx context.Context, env *kindenv.Env, spec *Spec, c cluster.Claim,
 // *pipeline.Failure. Each poll runs on a temporary goroutine, so that idle loops keep small stacks.
 func (l *Loop) Run(poll func(began time.Time) (Outcome, error)) error {
 	defer l.closeStream()
-	defer l.describeHostLimit().Join(l.env.Budgets)()
+	defer l.describeHostLimit().Join(l.env.ConnectLimiter)()
 	for {
 		if err := l.awaitPoll(); err != nil {
 			return err
 		}
 		var err error
-		footprint.Apart(func() {
+		footprint.RunOnTemporaryStack(func() {
 			if l.hasReadBody {
 				footprint.GrowStackForRequest()
 			}
@@ -117,7 +117,7 @@ func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 	o, err := poll(began)
 	now := time.Now()
 	failure, failed := errors.AsType[*pipeline.Failure](err)
-	l.triggers.notBefore = began.Add(max(time.Duration(l.spec.MinInterval), o.Asked))
+	l.triggers.notBefore = began.Add(max(time.Duration(l.spec.MinInterval), o.RetryAfter))
 	switch {
 	case l.ctx.Err() != nil:
 		return fence.Cause(l.ctx)
@@ -139,7 +139,7 @@ func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 		})
 		return nil
 	}
-	l.nextPollAt = l.schedule.afterSuccess(began, now, o.Asked)
+	l.nextPollAt = l.schedule.afterSuccess(began, now, o.RetryAfter)
 	condition := cluster.Condition{State: control.StatePartial, Err: o.Err}
 	if o.Err == nil {
 		condition = l.checkPollDuration(now.Sub(began) - l.serverTime - l.connector.PausedFor)

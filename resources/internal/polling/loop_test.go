@@ -159,7 +159,7 @@ func TestPausedHostIsNotBlamedOnThePoll(t *testing.T) {
 			l := newLoop(t.Context(), env, spec, claim("a"))
 			for i := range behindThreshold {
 				for other := range 3 {
-					env.Budgets.Cooldowns.Begin(host, fmt.Sprint(i, "-", other), time.Hour)
+					env.ConnectLimiter.Cooldowns.Begin(host, fmt.Sprint(i, "-", other), time.Hour)
 				}
 				err := l.Poll(func(began time.Time) (Outcome, error) {
 					release, f := l.connector.Admit(t.Context(), pipeline.Attempt{Server: host})

@@ -1,6 +1,6 @@
 // Package polling polls external HTTP servers within their rate limits, for the built-in kinds.
 //
-//	Loop ─▶ schedule ─▶ the kind's poll ─▶ Loop.Ask: host limit ─▶ conditional request ─▶ unchanged, or body
+//	Loop ─▶ schedule ─▶ the kind's poll ─▶ Loop.Fetch: host limit ─▶ conditional request ─▶ unchanged, or body
 //	            ▲                                                          │
 //	            └──────────────── delay that the server requests ◀─────────┘
 //
@@ -107,10 +107,10 @@ func (s *Spec) Check() error {
 	return errors.Join(
 		s.Network.Check(),
 		s.Endpoint.Check(&s.Request, s.Auth.NeedsToken(), &s.Network, "Accept-Encoding", "If-Modified-Since", "If-None-Match"),
-		specs.WrongIf(s.Body != "" && s.Method != http.MethodPost, "body", `is given, but method is not "POST"`),
-		specs.WrongIf(s.Interval < s.MinInterval, "interval", fmt.Sprintf("is below min_interval, which is %s", time.Duration(s.MinInterval))),
-		specs.WrongIf(s.Jitter < 0 || s.Jitter > 1, "jitter", "is out of range; it must be from 0 to 1"),
-		specs.WrongIf(s.Backoff.Multiplier < 1 || s.Backoff.Multiplier > 100, "backoff.multiplier", "is out of range; it must be from 1 to 100"),
-		specs.WrongIf(len(s.SuccessStatus) == 0, "success_status", `is empty; list the statuses to accept, such as ["2xx"]`),
+		specs.InvalidIf(s.Body != "" && s.Method != http.MethodPost, "body", `is given, but method is not "POST"`),
+		specs.InvalidIf(s.Interval < s.MinInterval, "interval", fmt.Sprintf("is below min_interval, which is %s", time.Duration(s.MinInterval))),
+		specs.InvalidIf(s.Jitter < 0 || s.Jitter > 1, "jitter", "is out of range; it must be from 0 to 1"),
+		specs.InvalidIf(s.Backoff.Multiplier < 1 || s.Backoff.Multiplier > 100, "backoff.multiplier", "is out of range; it must be from 1 to 100"),
+		specs.InvalidIf(len(s.SuccessStatus) == 0, "success_status", `is empty; list the statuses to accept, such as ["2xx"]`),
 	)
 }

@@ -44,23 +44,23 @@ func parseValidators(h http.Header) Validators {
 	return Validators{ETag: kept("ETag"), LastModified: kept("Last-Modified")}
 }
 
-// Answer is the response to a request of Ask.
-type Answer struct {
+// Response is the response to a request of Fetch.
+type Response struct {
 	URL        *url.URL // the final URL, after redirects
 	Status     int
 	Header     http.Header
 	Body       []byte
 	Unchanged  bool // the response was a 304 and has no body
-	Streamed   bool // the response was a stream, which was passed to Question.Events
+	Streamed   bool // the response was a stream, which was passed to Request.Events
 	Validators Validators
-	Asked      time.Duration // the delay that the server requests before the next poll; 0 if none
+	RetryAfter time.Duration // the delay that the server requests before the next poll; 0 if none
 }
 
 // Headers returns the headers as expressions see them: names in lower case, and repeated values joined by commas.
-func (a *Answer) Headers() map[string]string { return httpx.FlattenHeader(a.Header) }
+func (r *Response) Headers() map[string]string { return httpx.FlattenHeader(r.Header) }
 
-// Question describes a request for Ask.
-type Question struct {
+// Request describes what Fetch sends.
+type Request struct {
 	URL  string // the spec's URL with its secrets filled in, or a URL from the server
 	Body []byte // for a POST
 	Validators
@@ -72,31 +72,31 @@ type Question struct {
 	Fill func(*httpclient.Request, tokens.Access) error
 }
 
-// Ask makes a request when the limits admit it. Its error is a *pipeline.Failure, an error of q.Events, or the cause of
-// ctx. If the failure is a rejected response, Ask also returns that response.
-func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
-	x := &exchange{Loop: l, Question: q, server: httpx.HostOf(q.URL), releaseHost: func() {}}
+// Fetch makes a request when the limits admit it. Its error is a *pipeline.Failure, an error of req.Events, or the
+// cause of ctx. If the failure is a rejected response, Fetch also returns that response.
+func (l *Loop) Fetch(ctx context.Context, req Request) (*Response, error) {
+	x := &exchange{Loop: l, Request: req, server: httpx.HostOf(req.URL), releaseHost: func() {}}
 	disconnect, err := x.admit(ctx)
 	if err == nil {
 		defer disconnect()
 		err = x.run(ctx)
 	}
 	if err == nil && x.outlastsStop() {
-		return x.answer, nil
+		return x.resp, nil
 	}
 	if cause := fence.Cause(ctx); cause != nil {
 		return nil, cause
 	}
 	if err == nil {
-		return x.answer, nil
+		return x.resp, nil
 	}
 	l.env.Meter.Rates.Count(l.claim.Key, rates.Errors, 1)
 	f, failed := errors.AsType[*pipeline.Failure](err)
-	if failed && f.Result == metrics.ConnectThrottled && (f.MinDelay > 0 || httpx.TooMany(f.Status)) {
+	if failed && f.Result == metrics.ConnectThrottled && (f.MinDelay > 0 || httpx.IsRateLimit(f.Status)) {
 		f.State = control.StateThrottled // unlike a connection, a poll has a state for a requested delay
 	}
 	if failed && f.Status != 0 {
-		return x.answer, err
+		return x.resp, err
 	}
 	return nil, err
 }

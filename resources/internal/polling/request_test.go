@@ -49,12 +49,12 @@ func TestValidators(t *testing.T) {
 			fmt.Fprint(w, "new")
 		})
 		p, results := open(t, s.URL, `, "success_status": ["200"]`)
-		first, err := p.Ask(t.Context(), Question{URL: s.URL})
+		first, err := p.Fetch(t.Context(), Request{URL: s.URL})
 		if err != nil || string(first.Body) != "new" || first.Unchanged || first.Validators != test.back {
 			t.Errorf("%s: %+v, %v", name, first, err)
 			continue
 		}
-		second, err := p.Ask(t.Context(), Question{URL: s.URL, Validators: first.Validators})
+		second, err := p.Fetch(t.Context(), Request{URL: s.URL, Validators: first.Validators})
 		if err != nil || second.Unchanged != (test.back != Validators{}) {
 			t.Errorf("%s: %+v, %v", name, second, err)
 		}
@@ -83,7 +83,7 @@ func respondRaw(t *testing.T, w http.ResponseWriter, answer string) {
 func TestUnconditional(t *testing.T) {
 	s := serve(t, func(http.ResponseWriter, *http.Request) {})
 	p, _ := open(t, s.URL, `, "conditional": false`)
-	if _, err := p.Ask(t.Context(), Question{URL: s.URL, ETag: "a", LastModified: "b"}); err != nil {
+	if _, err := p.Fetch(t.Context(), Request{URL: s.URL, ETag: "a", LastModified: "b"}); err != nil {
 		t.Fatal(err)
 	}
 	if h := s.lastHeader(); h.Get("If-None-Match")+h.Get("If-Modified-Since") != "" {
@@ -101,7 +101,7 @@ func TestDefaultHeaders(t *testing.T) {
 		`, "method": "POST", "body": "{}", "headers": {"user-agent": "mine", "content-type": "x/y"}`: "mine x/y",
 	} {
 		p, _ := open(t, s.URL, fields)
-		if _, err := p.Ask(t.Context(), Question{URL: s.URL, Body: []byte(p.spec.Body)}); err != nil {
+		if _, err := p.Fetch(t.Context(), Request{URL: s.URL, Body: []byte(p.spec.Body)}); err != nil {
 			t.Fatal(err)
 		}
 		if got := s.lastHeader().Get("User-Agent") + " " + s.lastHeader().Get("Content-Type"); got != want {
@@ -169,14 +169,14 @@ func TestBodies(t *testing.T) {
 			}
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
-			a, err := p.Ask(t.Context(), Question{URL: s.URL + "/path?token=secret"})
+			resp, err := p.Fetch(t.Context(), Request{URL: s.URL + "/path?token=secret"})
 			runtime.ReadMemStats(&after)
 			if bytes := after.TotalAlloc - before.TotalAlloc; bytes > 4<<20 {
 				t.Errorf("it took %d bytes", bytes)
 			}
 			switch {
-			case test.wantText == "" && (err != nil || string(a.Body) != "hello" && name != "nothing"):
-				t.Errorf("%+v, %v", a, err)
+			case test.wantText == "" && (err != nil || string(resp.Body) != "hello" && name != "nothing"):
+				t.Errorf("%+v, %v", resp, err)
 			case test.wantText != "" && (err == nil || !strings.Contains(err.Error(), test.wantText) || strings.Contains(err.Error(), "secret")):
 				t.Errorf("%v; want %s", err, test.wantText)
 			case test.wantText != "" && results()["http_poll failed"] != 1:
@@ -216,7 +216,7 @@ func TestRefused(t *testing.T) {
 			w.WriteHeader(test.status)
 		})
 		p, results := open(t, s.URL, `, "success_status": ["200", "304"]`)
-		_, err := p.Ask(t.Context(), Question{URL: s.URL})
+		_, err := p.Fetch(t.Context(), Request{URL: s.URL})
 		var why *pipeline.Failure
 		if !errors.As(err, &why) || why.State != test.state || why.MinDelay != test.asked || results()["http_poll "+test.count] != 1 {
 			t.Errorf("%d %v: %+v, counted %v", test.status, test.header, why, results())
@@ -233,7 +233,7 @@ func TestRefusedWithoutCredentials(t *testing.T) {
 	})
 	p, _ := open(t, s.URL, `, "auth": {"type": "bearer", "token": "good"}`)
 	p.spec.Network.Ports = append(p.spec.Network.Ports, elsewhere.Listener.Addr().(*net.TCPAddr).Port)
-	_, err := newLoop(t.Context(), p.env, p.spec, claim("a")).Ask(t.Context(), Question{URL: s.URL})
+	_, err := newLoop(t.Context(), p.env, p.spec, claim("a")).Fetch(t.Context(), Request{URL: s.URL})
 	if err == nil || !strings.Contains(err.Error(), elsewhere.URL+"/l: the server responded 401 Unauthorized; the request went to this other origin") || elsewhere.lastHeader().Get("Authorization") != "" {
 		t.Errorf("%v", err)
 	}
@@ -256,11 +256,11 @@ func TestHangingLoginHoldsNoHostSlot(t *testing.T) {
 		})
 		const one = `, "timeout": "1h", "host_limit": {"concurrency": 1}`
 		l, _ := open(t, s.URL, one+fmt.Sprintf(`, "auth": {"type": "login", "url": "%s/token", "token": "data.token"}`, s.URL))
-		go func() { _, _ = l.Ask(t.Context(), Question{URL: s.URL + "/refused"}) }()
+		go func() { _, _ = l.Fetch(t.Context(), Request{URL: s.URL + "/refused"}) }()
 		<-hanging
 		ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 		defer cancel()
-		if _, err := newLoop(ctx, l.env, decodeSpec(t, s.URL, one), claim("b")).Ask(ctx, Question{URL: s.URL}); err != nil {
+		if _, err := newLoop(ctx, l.env, decodeSpec(t, s.URL, one), claim("b")).Fetch(ctx, Request{URL: s.URL}); err != nil {
 			t.Errorf("want a response beside login %d, got %v", answered+1, err)
 		}
 	}
@@ -282,7 +282,7 @@ func TestLoginWaitsForHostLimit(t *testing.T) {
 			cancel()
 		}
 	}
-	if _, err := l.Ask(ctx, Question{URL: s.URL}); !errors.Is(err, context.Canceled) || logins.Load() > 0 {
+	if _, err := l.Fetch(ctx, Request{URL: s.URL}); !errors.Is(err, context.Canceled) || logins.Load() > 0 {
 		t.Errorf("want a wait without a login, got %v after %d logins", err, logins.Load())
 	}
 }
@@ -295,7 +295,7 @@ func TestLoginElsewherePrecedesHostLimit(t *testing.T) {
 	const slow = `, "host_limit": {"rate": "1/h"}` // a new node has no request in reserve
 	api := strings.Replace(s.URL, "127.0.0.1", "localhost", 1)
 	l, _ := open(t, api, slow+fmt.Sprintf(`, "auth": {"type": "login", "url": "%s/token", "token": "data.token"}`, s.URL))
-	if _, err := l.Ask(ctx, Question{URL: api}); !errors.Is(ctx.Err(), context.Canceled) {
+	if _, err := l.Fetch(ctx, Request{URL: api}); !errors.Is(ctx.Err(), context.Canceled) {
 		t.Errorf("want a login before the wait, got %v", err)
 	}
 }

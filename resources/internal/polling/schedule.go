@@ -18,13 +18,13 @@ const (
 	// wakeInterval is the distance of the times at which polls start together. Waking an idle process costs more than a
 	// request, and polls that end together share their write to etcd.
 	wakeInterval = 100 * time.Millisecond
-	// Long is the shortest interval or server-requested delay for which a Last is worth storing. The next holder then
-	// makes up for a missed poll and honors the delay.
+	// Long is the shortest interval or server-requested delay for which a LastPoll is worth storing. The next holder
+	// then makes up for a missed poll and honors the delay.
 	Long = 10 * time.Minute
 )
 
-// Last describes the last successful poll by any holder. The zero value means that the resource was never polled.
-type Last struct {
+// LastPoll describes the last successful poll by any holder. The zero value means that the resource was never polled.
+type LastPoll struct {
 	At    time.Time `json:"at"`             // when the poll started
 	Until time.Time `json:"until,omitzero"` // the server requested no polls before this time
 }
@@ -63,7 +63,7 @@ func newSchedule(s *Spec, c cluster.Claim, now time.Time) *schedule {
 
 // firstPollAt returns the time of this run's first poll. It honors the previous holder's backoff and a stored delay
 // that the server requested.
-func (s *schedule) firstPollAt(now time.Time, last Last) time.Time {
+func (s *schedule) firstPollAt(now time.Time, last LastPoll) time.Time {
 	at := s.firstDueAt(now, last.At)
 	if last.Until.After(now.Add(time.Duration(s.spec.RetryAfterMax))) {
 		return at // beyond retry_after_max, so a clock is wrong

@@ -36,13 +36,13 @@ func TestPhaseIsSpreadAndStays(t *testing.T) {
 	spec := newTestSchedule(t, "a", `, "jitter": 0`).spec
 	for i := range n {
 		id := fmt.Sprintf("poller-%d", i)
-		first := newSchedule(spec, claim(id), noon).firstPollAt(noon, Last{At: noon.Add(-time.Second)})
+		first := newSchedule(spec, claim(id), noon).firstPollAt(noon, LastPoll{At: noon.Add(-time.Second)})
 		if first.Before(noon) || first.After(noon.Add(interval)) {
 			t.Fatalf("%s is first polled at %s", id, first)
 		}
 		at[int(first.Sub(noon)/time.Second)%60]++
 		p := newSchedule(spec, claim(id), noon.Add(7*interval+31*time.Second))
-		moved := p.firstPollAt(noon.Add(7*interval+31*time.Second), Last{At: noon})
+		moved := p.firstPollAt(noon.Add(7*interval+31*time.Second), LastPoll{At: noon})
 		if d := moved.Sub(first); d%interval != 0 {
 			t.Fatalf("%s was polled at %s, and after it moved at %s", id, first, moved)
 		}
@@ -84,7 +84,7 @@ func TestJitterGroupsPolls(t *testing.T) {
 // Poll times that pass during a slow poll are skipped.
 func TestMissedTimesAreSkipped(t *testing.T) {
 	p := newTestSchedule(t, "a", `, "jitter": 0`)
-	first := p.firstPollAt(noon, Last{At: noon})
+	first := p.firstPollAt(noon, LastPoll{At: noon})
 	if next := p.afterSuccess(first, first.Add(150*time.Second), 0); next != first.Add(3*time.Minute) {
 		t.Errorf("%s after the one that began", next.Sub(first))
 	}
@@ -110,30 +110,30 @@ func TestFirst(t *testing.T) {
 		if test.last < 0 {
 			last = time.Time{}
 		}
-		got := newTestSchedule(t, "a", test.fields).firstPollAt(noon, Last{At: last}).Sub(noon)
+		got := newTestSchedule(t, "a", test.fields).firstPollAt(noon, LastPoll{At: last}).Sub(noon)
 		if got < test.least || got > test.most {
 			t.Errorf("%s: after %s; want %s to %s", name, got, test.least, test.most)
 		}
 	}
 	p := newTestSchedule(t, "a", `, "interval": "1h", "jitter": 0`)
 	due := p.nextTick(noon)
-	if at := p.firstPollAt(due.Add(time.Minute), Last{At: due.Truncate(time.Second)}); at != due.Add(time.Hour) {
+	if at := p.firstPollAt(due.Add(time.Minute), LastPoll{At: due.Truncate(time.Second)}); at != due.Add(time.Hour) {
 		t.Errorf("polled at its time, to the second, it is polled again %s later", at.Sub(due))
 	}
 	p = newTestSchedule(t, "a", "")
 	p.past = &cluster.Condition{Attempts: 3, NextTry: noon.Add(10 * time.Minute)}
-	if at := p.firstPollAt(noon, Last{At: noon}); at != noon.Add(10*time.Minute) {
+	if at := p.firstPollAt(noon, LastPoll{At: noon}); at != noon.Add(10*time.Minute) {
 		t.Errorf("a pause that was taken over ends at %s", at)
 	}
 	p.past.NextTry = noon.Add(1000 * time.Hour)
-	if p.firstPollAt(noon, Last{At: noon}).After(noon.Add(2 * time.Minute)) {
+	if p.firstPollAt(noon, LastPoll{At: noon}).After(noon.Add(2 * time.Minute)) {
 		t.Error("a pause without end was taken over")
 	}
 	p.past = nil
-	if at := p.firstPollAt(noon, Last{At: noon, Until: noon.Add(time.Hour)}); at != noon.Add(time.Hour) {
+	if at := p.firstPollAt(noon, LastPoll{At: noon, Until: noon.Add(time.Hour)}); at != noon.Add(time.Hour) {
 		t.Errorf("a server that wants an hour of peace is polled at %s", at)
 	}
-	if p.firstPollAt(noon, Last{At: noon, Until: noon.Add(1000 * time.Hour)}).After(noon.Add(2 * time.Minute)) {
+	if p.firstPollAt(noon, LastPoll{At: noon, Until: noon.Add(1000 * time.Hour)}).After(noon.Add(2 * time.Minute)) {
 		t.Error("a server is left alone without end")
 	}
 }
@@ -168,7 +168,7 @@ func TestBackoff(t *testing.T) {
 			t.Errorf("with an interval of 100h failure %d is followed by a pause of %s; want up to %s", i+1, pause, longest)
 		}
 		p.past = &cluster.Condition{NextTry: next}
-		if taken := p.firstPollAt(now, Last{At: now}); taken != next {
+		if taken := p.firstPollAt(now, LastPoll{At: now}); taken != next {
 			t.Errorf("the next holder ends it at %s", taken)
 		}
 	}

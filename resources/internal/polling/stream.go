@@ -16,20 +16,20 @@ import (
 // isStreaming reports whether the responses are streams. The Loop then keeps a connection open and doesn't poll.
 func (l *Loop) isStreaming() bool { return l.stream.Framing != "" }
 
-// readStream passes the events of a response to q.Events until the stream ends. It returns nil if the server closed it,
-// and an error of q.Events unchanged.
-func (l *Loop) readStream(q Question, body io.Reader, abort func()) error {
-	l.stream.LastID = q.LastID
-	footprint.Apart(func() { l.connector.ShowConnected() }) // the reading goroutine keeps a small stack
+// readStream passes the events of a response to req.Events until the stream ends. It returns nil if the server closed
+// it, and an error of req.Events unchanged.
+func (l *Loop) readStream(req Request, body io.Reader, abort func()) error {
+	l.stream.LastID = req.LastID
+	footprint.RunOnTemporaryStack(func() { l.connector.ShowConnected() }) // the reading goroutine keeps a small stack
 	var deliveryErr error
 	err := l.stream.Read(body, l.spec.streamLimits(), abort, func(events []stream.Event) error {
-		footprint.Apart(func() { deliveryErr = q.Events(events) })
+		footprint.RunOnTemporaryStack(func() { deliveryErr = req.Events(events) })
 		return deliveryErr
 	})
 	if deliveryErr != nil || errors.Is(err, stream.ErrClosed) {
 		return deliveryErr
 	}
-	failure := pipeline.NewFailure(pipeline.RetryBackoff, "read the stream of %s: %w", l.spec.RedactURL(q.URL), err)
+	failure := pipeline.NewFailure(pipeline.RetryBackoff, "read the stream of %s: %w", l.spec.RedactURL(req.URL), err)
 	if errors.Is(err, stream.ErrSilent) {
 		failure.State = control.StateSilent
 	}

@@ -14,24 +14,24 @@ import (
 // triggers follows the requests of drm trigger. A request is deleted after a poll that has begun after it, so it
 // survives a move, and one that arrives during a poll causes another. The zero value has none.
 type triggers struct {
-	page      *state.Page
+	runState  *state.RunState
 	asked     <-chan struct{}
-	servedRev int64     // of the last request that has had its poll; the page may still list it
+	servedRev int64     // of the last request that has had its poll; the run state may still list it
 	isOwed    bool      // a request has arrived during failures
 	notBefore time.Time // by min_interval, and by the delay that the server has requested
 }
 
-// UseTriggers makes Run poll when drm trigger asks for it. The caller closes page when the run ends.
-func (l *Loop) UseTriggers(page *state.Page) {
-	l.triggers.page, l.triggers.asked = page, page.Asked()
+// UseTriggers makes Run poll when drm trigger asks for it. The caller closes runState when the run ends.
+func (l *Loop) UseTriggers(runState *state.RunState) {
+	l.triggers.runState, l.triggers.asked = runState, runState.WatchAsks()
 }
 
 // pending returns the request that waits for a poll, if there is one.
 func (t *triggers) pending() (state.Ask, bool) {
-	if t.page == nil {
+	if t.runState == nil {
 		return state.Ask{}, false
 	}
-	asks := t.page.Pending()
+	asks := t.runState.Pending()
 	if i := slices.IndexFunc(asks, func(a state.Ask) bool { return a.Name == control.TriggerName && a.Rev > t.servedRev }); i >= 0 {
 		return asks[i], true
 	}
@@ -71,5 +71,5 @@ func (l *Loop) pollAndAnswer(poll func(began time.Time) (Outcome, error)) error 
 		return err
 	}
 	t.servedRev = ask.Rev
-	return t.page.Answer(l.claim.Held, ask)
+	return t.runState.CompleteAsk(l.claim.Held, ask)
 }

@@ -67,23 +67,23 @@ func TestTriggers(t *testing.T) {
 			defer cancel()
 			memory := clustertest.NewMemory(1)
 			store := askStore{Client: memory.Client("n"), changes: make(chan cluster.Record)}
-			book, c := state.New(store, state.Options{}), claim("a")
+			batcher, c := state.New(store, state.Options{}), claim("a")
 			c.Epoch, c.Held = memory.Put(cluster.ClaimPath(c.Key), `{"node":"n"}`), ctx
 			var running sync.WaitGroup
 			defer running.Wait()
-			running.Go(func() { _ = book.Run(ctx) }) // always returns nil
+			running.Go(func() { _ = batcher.Run(ctx) }) // always returns nil
 			path := cluster.AskPath(c.Key, control.TriggerName)
 			for _, at := range test.triggers {
 				time.AfterFunc(time.Duration(at*float64(time.Second)), func() { store.changes <- cluster.Record{Path: path, Rev: memory.Put(path, "{}")} })
 			}
 			spec := decodeSpec(t, "https://api.example.com:443/", `, "interval": "24h", "min_interval": "3s", "splay": false`)
 			l := newLoop(ctx, kindenv.New(kindenv.Offline()), spec, c)
-			l.UseTriggers(book.Page(c))
+			l.UseTriggers(batcher.Open(c))
 			start, got := time.Now(), []time.Duration{}
 			err := l.Run(func(at time.Time) (Outcome, error) {
 				time.Sleep(time.Second)
 				if at.Equal(start) {
-					return Outcome{Asked: test.asked}, test.first
+					return Outcome{RetryAfter: test.asked}, test.first
 				}
 				got = append(got, at.Sub(start))
 				return Outcome{}, nil

@@ -48,7 +48,7 @@ type clusterWatcher struct {
 }
 
 func (d *Dialer) clusterWatcherOf(t *Target) *clusterWatcher {
-	return d.clusters.findWatcher(t, func(l *lifetime) *clusterWatcher {
+	return d.clusters.ensureWatcher(t, func(l *lifetime) *clusterWatcher {
 		w := &clusterWatcher{lifetime: l, dialer: d, target: *t, queryLock: make(chan struct{}, 1), failedAt: map[string]time.Time{}}
 		l.run = w.refreshMembers
 		return w
@@ -63,7 +63,7 @@ func (d *Dialer) Masters(ctx context.Context, t *Target) ([]string, error) {
 	}
 	w := d.clusterWatcherOf(t)
 	defer w.retain()()
-	masters, err := w.findMasters(ctx, true)
+	masters, err := w.loadMasters(ctx, true)
 	if i := slices.IndexFunc(masters, t.excludesPort); i >= 0 {
 		return nil, fmt.Errorf("the port of the master %s is not among network.ports; add it there", masters[i])
 	}
@@ -80,7 +80,7 @@ func (t *Target) excludesPort(addr string) bool {
 // refreshMembers keeps the members up to date until ctx ends. It queries a standalone server only once.
 func (w *clusterWatcher) refreshMembers(ctx context.Context) {
 	for ctx.Err() == nil {
-		if masters, err := w.findMasters(ctx, false); masters == nil && err == nil {
+		if masters, err := w.loadMasters(ctx, false); masters == nil && err == nil {
 			<-ctx.Done()
 		}
 		_ = fence.Wait(ctx, memberRefreshInterval)
@@ -90,8 +90,8 @@ func (w *clusterWatcher) refreshMembers(ctx context.Context) {
 	<-w.queryLock
 }
 
-// findMasters returns the result of the last query, after repeating the query if it has expired.
-func (w *clusterWatcher) findMasters(ctx context.Context, keepConn bool) ([]string, error) {
+// loadMasters returns the result of the last query, after repeating the query if it has expired.
+func (w *clusterWatcher) loadMasters(ctx context.Context, keepConn bool) ([]string, error) {
 	select {
 	case w.queryLock <- struct{}{}:
 		defer func() { <-w.queryLock }()

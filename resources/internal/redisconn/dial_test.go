@@ -86,10 +86,10 @@ func TestMoved(t *testing.T) {
 		"MOVED 3999 a:65536":        "",
 		"ERR MOVED 1 a:1":           "",
 	} {
-		if got, ok := redisconn.Moved(redis.Error(text), "old:1"); got != want || ok != (want != "") {
+		if got, ok := redisconn.ParseMoved(redis.Error(text), "old:1"); got != want || ok != (want != "") {
 			t.Errorf("%q sends to %q, want %q", text, got, want)
 		}
-		if got, asking := redisconn.Elsewhere(redis.Error(strings.Replace(text, "MOVED", "ASK", 1)), "old:1"); got != want || asking != (want != "") {
+		if got, asking := redisconn.ParseRedirect(redis.Error(strings.Replace(text, "MOVED", "ASK", 1)), "old:1"); got != want || asking != (want != "") {
 			t.Errorf("%q with ASK sends to %q, want %q", text, got, want)
 		}
 	}

@@ -18,13 +18,13 @@ type registry[W any] struct {
 }
 
 type watcherKey struct {
-	place       Place
+	connKey     ConnKey
 	dialTimeout cluster.Duration
 }
 
-// findWatcher returns the watcher of t. If there is none, it calls create, which must set the run function of l.
-func (r *registry[W]) findWatcher(t *Target, create func(l *lifetime) W) W {
-	key := watcherKey{t.Place(), t.DialTimeout}
+// ensureWatcher returns the watcher of t. If there is none, it calls create, which must set the run function of l.
+func (r *registry[W]) ensureWatcher(t *Target, create func(l *lifetime) W) W {
+	key := watcherKey{t.ConnKey(), t.DialTimeout}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.watchers == nil {

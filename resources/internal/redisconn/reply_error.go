@@ -62,15 +62,16 @@ func IsLogin(err error) bool {
 // IsBehind reports whether err means that the server may lack data and messages: it is loading, or has lost its master.
 func IsBehind(err error) bool { return Code(err) == "LOADING" || Code(err) == "MASTERDOWN" }
 
-// Moved returns the address (host:port) in a cluster's MOVED redirect. from is the address of the server that replied.
-func Moved(err error, from string) (addr string, ok bool) {
-	addr, asking := Elsewhere(err, from)
+// ParseMoved returns the address (host:port) in a cluster's MOVED redirect. from is the address of the server that
+// replied.
+func ParseMoved(err error, from string) (addr string, ok bool) {
+	addr, asking := ParseRedirect(err, from)
 	return addr, addr != "" && !asking
 }
 
-// Elsewhere is like Moved, but also accepts an ASK redirect and then sets asking: the slot is migrating, and addr
-// accepts a command for it only after ASKING. addr is empty if err is not a redirect.
-func Elsewhere(err error, from string) (addr string, asking bool) {
+// ParseRedirect is like ParseMoved, but also accepts an ASK redirect and then sets asking: the slot is migrating, and
+// addr accepts a command for it only after ASKING. addr is empty if err is not a redirect.
+func ParseRedirect(err error, from string) (addr string, asking bool) {
 	var reply *ReplyError
 	if !errors.As(toReplyError(err), &reply) || reply.Code != "MOVED" && reply.Code != "ASK" {
 		return "", false

@@ -55,7 +55,7 @@ type sentinelView struct {
 func (d *Dialer) sentinelWatcherOf(t *Target) *sentinelWatcher {
 	shared := Target{URL: t.parsedURL().Scheme + "://", Sentinel: t.Sentinel, TLS: t.TLS, Network: t.Network, DialTimeout: t.DialTimeout}
 	shared.Sentinel.Addrs = slices.Sorted(slices.Values(t.Sentinel.Addrs))
-	return d.sentinels.findWatcher(&shared, func(l *lifetime) *sentinelWatcher {
+	return d.sentinels.ensureWatcher(&shared, func(l *lifetime) *sentinelWatcher {
 		w := &sentinelWatcher{
 			lifetime: l, dialer: d, target: shared, timeout: time.Duration(t.DialTimeout),
 			tenures: map[string]*masterTenure{}, changed: make(chan struct{}),

@@ -65,7 +65,7 @@ func (t *Target) Check() error {
 	password, inline := t.Password.Written()
 	return errors.Join(
 		t.checkURL(),
-		specs.WrongIf(inline && password == "" && t.user() != "", "password",
+		specs.InvalidIf(inline && password == "" && t.user() != "", "password",
 			`is missing, but url has a user; set it, for example to {"from_env": "NAME"}`),
 		t.TLS.Check(),
 		t.checkNetwork(),
@@ -89,28 +89,28 @@ func (t *Target) checkNetwork() error {
 func (t *Target) checkURL() error {
 	const example = "redis://user@host:6379/0, with TLS rediss://…"
 	if t.URL == "" {
-		return specs.Wrong("url", "is missing; use "+example)
+		return specs.Invalid("url", "is missing; use "+example)
 	}
 	u, err := url.Parse(t.URL)
 	if err != nil {
-		return specs.Wrong("url", "is malformed; use "+example) // err would quote the URL, including a password
+		return specs.Invalid("url", "is malformed; use "+example) // err would quote the URL, including a password
 	}
 	db, dbErr := strconv.Atoi(strings.TrimPrefix(u.Path, "/"))
 	switch _, hasPassword := u.User.Password(); {
 	case u.Scheme != "redis" && u.Scheme != "rediss":
-		return specs.Wrong("url", fmt.Sprintf("has the scheme %q; it must be \"redis\" or \"rediss\"", u.Scheme))
+		return specs.Invalid("url", fmt.Sprintf("has the scheme %q; it must be \"redis\" or \"rediss\"", u.Scheme))
 	case hasPassword:
-		return specs.Wrong("url", `contains a password, which logs would show; put it into password, such as {"from_env": "NAME"}`)
+		return specs.Invalid("url", `contains a password, which logs would show; put it into password, such as {"from_env": "NAME"}`)
 	case u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || u.Opaque != "":
-		return specs.Wrong("url", "has more than user, host, port and database; use "+example)
+		return specs.Invalid("url", "has more than user, host, port and database; use "+example)
 	case u.Path != "" && u.Path != "/" && (dbErr != nil || db < 0 || db > maxDB):
-		return specs.Wrong("url", "has a database that is not a number from 0 to "+strconv.Itoa(maxDB)+", such as /0")
+		return specs.Invalid("url", "has a database that is not a number from 0 to "+strconv.Itoa(maxDB)+", such as /0")
 	case t.Sentinel.Master != "":
 		return t.checkSentinel(u)
 	case len(t.Sentinel.Addrs) > 0 || t.Sentinel.Username != "" || t.Sentinel.Password != specs.Secret{}:
-		return specs.Wrong("sentinel.master", "is missing; it is the name under which the sentinels know the master")
+		return specs.Invalid("sentinel.master", "is missing; it is the name under which the sentinels know the master")
 	case u.Hostname() == "":
-		return specs.Wrong("url", "has no host; use "+example)
+		return specs.Invalid("url", "has no host; use "+example)
 	}
 	return checkAddress("url", u.Host)
 }
@@ -118,10 +118,10 @@ func (t *Target) checkURL() error {
 // checkSentinel validates the sentinel addresses and checks that u has no host.
 func (t *Target) checkSentinel(u *url.URL) error {
 	if u.Host != "" {
-		return specs.Wrong("url", "has a host, but the sentinels provide the master's address; remove the host, as in redis://user@/0")
+		return specs.Invalid("url", "has a host, but the sentinels provide the master's address; remove the host, as in redis://user@/0")
 	}
 	if n := len(t.Sentinel.Addrs); n < 1 || n > maxSentinels {
-		return specs.Wrong("sentinel.addrs", fmt.Sprintf("has %d addresses; use 1 to %d, such as [\"host:26379\"]", n, maxSentinels))
+		return specs.Invalid("sentinel.addrs", fmt.Sprintf("has %d addresses; use 1 to %d, such as [\"host:26379\"]", n, maxSentinels))
 	}
 	for i, addr := range t.Sentinel.Addrs {
 		if err := checkAddress(fmt.Sprintf("sentinel.addrs[%d]", i), addr); err != nil {
@@ -135,10 +135,10 @@ func (t *Target) checkSentinel(u *url.URL) error {
 func checkAddress(field, addr string) error {
 	u, err := url.Parse("redis://" + addr)
 	if err != nil || u.Host != addr || u.Hostname() == "" {
-		return specs.Wrong(field, "is not host or host:port")
+		return specs.Invalid(field, "is not host or host:port")
 	}
 	if port, err := strconv.ParseUint(u.Port(), 10, 16); strings.HasSuffix(addr, ":") || u.Port() != "" && (err != nil || port == 0) {
-		return specs.Wrong(field, fmt.Sprintf("has port %q; it must be from 1 to 65535", u.Port()))
+		return specs.Invalid(field, fmt.Sprintf("has port %q; it must be from 1 to 65535", u.Port()))
 	}
 	return nil
 }
@@ -180,19 +180,19 @@ func (t *Target) String() string {
 	return t.address()
 }
 
-// Place is a key for sharing connections: targets whose connections are interchangeable have equal Places. It is
+// ConnKey is a key for sharing connections: targets whose connections are interchangeable have equal keys. It is
 // comparable. It contains secrets and must not be printed.
-type Place struct {
+type ConnKey struct {
 	url, sentinel, network     string
 	password, sentinelPassword specs.Secret
 	proxyPassword              specs.Secret
 	tls                        egress.TLS
 }
 
-// Place returns the target's connection key, which covers server, user, database, credentials and network settings.
-func (t *Target) Place() Place {
+// ConnKey returns the target's connection key, which covers server, user, database, credentials and network settings.
+func (t *Target) ConnKey() ConnKey {
 	u := t.parsedURL()
-	return Place{
+	return ConnKey{
 		url:              fmt.Sprintf("%s %q %s %d", u.Scheme, t.user(), t.address(), t.database()),
 		sentinel:         fmt.Sprintf("%q %q %q", t.Sentinel.Master, t.Sentinel.Addrs, t.Sentinel.Username),
 		network:          fmt.Sprintf("%s %s %v %s", t.Network.AllowCIDRs, t.Network.DenyCIDRs, t.Network.Ports, t.Network.Proxy),

@@ -73,8 +73,8 @@ func TestURL(t *testing.T) {
 	}
 }
 
-// Targets with the same Place share connections, so every field that affects the destination or the identity must
-// change the Place.
+// Targets with the same ConnKey share connections, so every field that affects the destination or the identity must
+// change the ConnKey.
 func TestPlace(t *testing.T) {
 	base := `{"url": "redis://me@a:6379/1", "password": "p"}`
 	first, err := decodeTarget(base)
@@ -102,7 +102,7 @@ func TestPlace(t *testing.T) {
 		other, err := decodeTarget(text)
 		if err != nil {
 			t.Errorf("%s: %v", text, err)
-		} else if (other.Place() == first.Place()) != same {
+		} else if (other.ConnKey() == first.ConnKey()) != same {
 			t.Errorf("%s: same place is %v, want %v", text, !same, same)
 		}
 	}

@@ -16,7 +16,7 @@ func TestStandaloneServerHasNoMembers(t *testing.T) {
 	s := redistest.Start(t)
 	w := NewDialer(&egress.Guard{AllowLoopback: true}).clusterWatcherOf(&Target{URL: s.URL(), DialTimeout: cluster.Duration(long.Timeout())})
 	w.addMember(s.Addr)
-	if _, err := w.findMasters(t.Context(), false); err != nil || len(w.members) > 0 {
+	if _, err := w.loadMasters(t.Context(), false); err != nil || len(w.members) > 0 {
 		t.Errorf("the members are %v (%v), want none", w.members, err)
 	}
 }

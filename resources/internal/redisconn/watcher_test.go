@@ -40,7 +40,7 @@ func TestExpiredWatcherLeavesItsSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r registry[*lifetime]
 		find := func() *lifetime {
-			return r.findWatcher(&Target{URL: "redis://a"}, func(l *lifetime) *lifetime {
+			return r.ensureWatcher(&Target{URL: "redis://a"}, func(l *lifetime) *lifetime {
 				l.run = func(context.Context) {}
 				return l
 			})

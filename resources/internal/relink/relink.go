@@ -22,9 +22,9 @@ const maxBody = 64 << 10
 // ErrDeclared is the reason for an answer that matches a rule.
 var ErrDeclared = errors.New("control marks that as auth_failed")
 
-// Answer is the environment of control.when: a message, an event, a response or a close frame. The fields that don't
+// Env is the environment of control.when: a message, an event, a response or a close frame. The fields that don't
 // apply to it are zero.
-type Answer struct {
+type Env struct {
 	Data      any               `expr:"data"` // parsed JSON, or else text
 	Status    int               `expr:"status"`
 	Headers   map[string]string `expr:"headers"` // names in lower case
@@ -37,7 +37,7 @@ type Answer struct {
 }
 
 // Condition is the expression control.when.
-type Condition = expr.Expression[Answer, bool]
+type Condition = expr.Expression[Env, bool]
 
 // Rule is a control rule of a kind that has no other action.
 type Rule struct {
@@ -52,37 +52,37 @@ type Rules []Rule
 func (rules Rules) Check() error {
 	var errs []error
 	for i, r := range rules {
-		errs = append(errs, specs.WrongIf(r.When.Empty() || r.Do == "", fmt.Sprintf("control[%d]", i), "needs both when and do"))
+		errs = append(errs, specs.InvalidIf(r.When.Empty() || r.Do == "", fmt.Sprintf("control[%d]", i), "needs both when and do"))
 	}
 	return errors.Join(errs...)
 }
 
-// Match reports whether a rule matches a. An expression that fails doesn't, because most answers lack its members.
-func (rules Rules) Match(a Answer) bool {
+// Match reports whether a rule matches env. An expression that fails doesn't, because most answers lack its members.
+func (rules Rules) Match(env Env) bool {
 	return slices.ContainsFunc(rules, func(r Rule) bool {
-		matches, _ := r.When.Eval(a)
+		matches, _ := r.When.Eval(env)
 		return matches
 	})
 }
 
 // MatchBody is Match for an answer whose data is in body.
-func (rules Rules) MatchBody(a Answer, body []byte) bool {
+func (rules Rules) MatchBody(env Env, body []byte) bool {
 	if len(rules) == 0 {
 		return false
 	}
-	a.Data = parseBody(body)
-	return rules.Match(a)
+	env.Data = parseBody(body)
+	return rules.Match(env)
 }
 
 // MatchResponse is Match for a response of the server.
 func (rules Rules) MatchResponse(status int, header http.Header, body []byte) bool {
-	return len(rules) > 0 && rules.MatchBody(Answer{Status: status, Headers: httpx.FlattenHeader(header)}, body)
+	return len(rules) > 0 && rules.MatchBody(Env{Status: status, Headers: httpx.FlattenHeader(header)}, body)
 }
 
 // MatchLogin is Match for a token endpoint's response without a token.
 func (rules Rules) MatchLogin(status int, header http.Header, body []byte) bool {
 	login := map[string]any{"status": status, "headers": httpx.FlattenHeader(header), "data": parseBody(body)}
-	return slices.ContainsFunc(rules, func(r Rule) bool { return r.When.Uses("login") && Rules{r}.Match(Answer{Login: login}) })
+	return slices.ContainsFunc(rules, func(r Rule) bool { return r.When.Uses("login") && Rules{r}.Match(Env{Login: login}) })
 }
 
 func parseBody(body []byte) any {

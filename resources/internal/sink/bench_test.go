@@ -34,8 +34,8 @@ func BenchmarkHTTP(b *testing.B) {
 			}
 		}
 	}()
-	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true}, nil)
-	defer clients.Close()
+	pools := httpclient.NewPools(&egress.Guard{AllowLoopback: true}, nil)
+	defer pools.Close()
 	var spec Spec
 	if err := spec.UnmarshalJSON([]byte(`{"type": "http", "url": "http://` + l.Addr().String() + `", "batch": {"max": 100}}`)); err != nil {
 		b.Fatal(err)
@@ -43,7 +43,7 @@ func BenchmarkHTTP(b *testing.B) {
 	if err := spec.Check(); err != nil {
 		b.Fatal(err)
 	}
-	s := NewSet(Options{Clients: clients}).open(spec, ignore)
+	s := NewSet(Options{HTTP: pools}).open(spec, ignore)
 	messages := sampleMessages(100)
 	for i := range messages {
 		messages[i].Data = append(append([]byte(`{"pad":"`), bytes.Repeat([]byte("x"), 246)...), `"}`...)

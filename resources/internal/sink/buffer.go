@@ -80,7 +80,7 @@ type Owner interface {
 // detect a loss. A gap has the last of the numbers that it stands for.
 type Buffer struct {
 	Sink  Sink         // the destination; valid until Close
-	Guard *stall.Guard // of the run
+	Hooks *stall.Hooks // of the run
 	spec  *BufferSpec  // nil: there is no limit, and only Flush starts a delivery
 	owner Owner
 	held  context.Context // ends with the claim; nothing may be sent afterwards
@@ -141,13 +141,13 @@ var errClosed = errors.New("the run has ended")
 //
 // spec is nil for a resource whose source can wait. Its Push never blocks, and it calls Flush after each batch.
 func (b *Buffer) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, cache *tokens.Cache, owner Owner) {
-	b.spec, b.owner, b.held, b.Guard = spec, owner, c.Held, c.Guard
+	b.spec, b.owner, b.held, b.Hooks = spec, owner, c.Held, c.Hooks
 	b.inheritError(c.Past)
 	b.Sink = set.Open(to, cache, b.recordAttempt)
-	if b.Guard == nil { // no node asks this run anything
-		b.Guard = &stall.Guard{}
+	if b.Hooks == nil { // no node asks this run anything
+		b.Hooks = &stall.Hooks{}
 	}
-	b.Guard.SetJudge(b.judgeMove)
+	b.Hooks.SetJudge(b.judgeMove)
 }
 
 // Note queues a gap. A gap always fits, because adjacent gaps are merged.

@@ -37,10 +37,10 @@ func defaultEvent() *eventSpec {
 func (e *eventSpec) check() error {
 	topic := checkName("topic", e.Topic, func(example string) error { return checkTopic("topic", example) })
 	if e.Topic == "" {
-		topic = specs.Wrong("topic", "is missing; it names the topic to publish to")
+		topic = specs.Invalid("topic", "is missing; it names the topic to publish to")
 	}
 	return errors.Join(topic, checkName("event_type", e.EventType, checkType),
-		specs.WrongIf(e.Format == formatRaw, "format", `is "raw", which does not apply to events; remove it`))
+		specs.InvalidIf(e.Format == formatRaw, "format", `is "raw", which does not apply to events; remove it`))
 }
 
 // checkTopic validates a topic name and attributes the error to the given spec field.
@@ -50,7 +50,7 @@ func checkTopic(field, name string) error {
 		return nil
 	}
 	_, problem, _ := strings.Cut(err.Error(), "its topic ")
-	return specs.Wrong(field, problem)
+	return specs.Invalid(field, problem)
 }
 
 func (e *eventSpec) open(to Sink) target {

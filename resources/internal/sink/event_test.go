@@ -43,11 +43,11 @@ func (l *eventLog) all(topic string, n int) []events.Event {
 			l.t.Errorf("follow the log: %v", err)
 		}
 	}()
-	feed := log.Subscribe([]string{topic}, events.Position{})
-	defer feed.Close()
+	sub := log.Subscribe([]string{topic}, events.Position{})
+	defer sub.Close()
 	var found []events.Event
 	for len(found) < n {
-		es, err := feed.Next(ctx, n-len(found))
+		es, err := sub.Next(ctx, n-len(found))
 		if err != nil {
 			l.t.Fatalf("%d of %d events of %s, then %v", len(found), n, topic, err)
 		}

@@ -43,9 +43,9 @@ func escapeType(text string, asToken bool) string {
 // checkType validates an example of what event_type gives.
 func checkType(example string) error {
 	if strings.HasPrefix(example+".", ownPrefix) {
-		return specs.Wrong("event_type", "begins with the word drm, which is reserved for drm's own events; choose another")
+		return specs.Invalid("event_type", "begins with the word drm, which is reserved for drm's own events; choose another")
 	}
-	return specs.WrongIf(escapeType(example, false) != example, "event_type",
+	return specs.InvalidIf(escapeType(example, false) != example, "event_type",
 		"has *, %, an unprintable character, or a space at either end; write a type such as order.{data.status}")
 }
 

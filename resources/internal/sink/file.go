@@ -43,11 +43,11 @@ func defaultFile() *fileSpec {
 func (f *fileSpec) check() error {
 	example := exampleResource.Replace(f.Path)
 	return errors.Join(
-		specs.WrongIf(f.Path == "", "path", "is missing; set a path relative to --sink-dir"),
-		specs.WrongIf(f.Path != "" && (!filepath.IsLocal(example) || filepath.Clean(example) != example || example == "."), "path",
+		specs.InvalidIf(f.Path == "", "path", "is missing; set a path relative to --sink-dir"),
+		specs.InvalidIf(f.Path != "" && (!filepath.IsLocal(example) || filepath.Clean(example) != example || example == "."), "path",
 			fmt.Sprintf("is %q; it must be relative to --sink-dir and stay inside that directory", f.Path)),
-		specs.WrongIf(f.Rotate.Every > 0 && f.Rotate.Every < cluster.Duration(time.Second), "rotate.every", "is below 1s"),
-		specs.WrongIf(strings.ContainsAny(example, "{}"), "path", "has braces; the only placeholders are {kind} and {id}"),
+		specs.InvalidIf(f.Rotate.Every > 0 && f.Rotate.Every < cluster.Duration(time.Second), "rotate.every", "is below 1s"),
+		specs.InvalidIf(strings.ContainsAny(example, "{}"), "path", "has braces; the only placeholders are {kind} and {id}"),
 	)
 }
 

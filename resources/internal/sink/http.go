@@ -49,25 +49,25 @@ func (h *httpSpec) check() error {
 	err := h.Target.Check(&h.Request, &h.Network)
 	var unfilled error
 	if found := namePlaceholder.FindStringSubmatch(h.URL.Outline); found != nil {
-		unfilled = specs.Overlooked("url", "has "+found[1]+", which is not replaced in a URL; write the value itself, or %7B for a brace")
+		unfilled = specs.Tolerated("url", "has "+found[1]+", which is not replaced in a URL; write the value itself, or %7B for a brace")
 	}
 	return errors.Join(
 		unfilled,
-		specs.WrongIf(h.Format == formatRaw && h.Batch.Max > 1, "batch.max",
+		specs.InvalidIf(h.Format == formatRaw && h.Batch.Max > 1, "batch.max",
 			`is above 1, but the format "raw" has one message per request; set format to "jsonl" or "json_array"`),
-		specs.WrongIf(h.Method == http.MethodGet, "method", "is GET, which has no body for the messages"),
+		specs.InvalidIf(h.Method == http.MethodGet, "method", "is GET, which has no body for the messages"),
 		err,
 		h.Network.Check(),
 	)
 }
 
 func (h *httpSpec) open(to Sink) target {
-	return &httpTarget{poster: to.set.Clients.Open(&h.Target, h.Network, 0, to.tokens), spec: h, hidden: to.tokens.Secrets}
+	return &httpTarget{client: to.set.HTTP.Open(&h.Target, h.Network, 0, to.tokens), spec: h, hidden: to.tokens.Secrets}
 }
 
 // httpTarget sends messages over HTTP, one message or one batch per request.
 type httpTarget struct {
-	poster *httpclient.Poster
+	client *httpclient.Client
 	spec   *httpSpec
 	hidden *secrets.Set // of the run
 
@@ -115,7 +115,7 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 	if len(batch) > 1 { // a retry may batch the messages differently, so the ID names both ends
 		named.ID += "-" + batch[len(batch)-1].ID
 	}
-	resp, err := t.poster.Post(timeout, t.newMessage(idOf(named), header, body))
+	resp, err := t.client.Post(timeout, t.newMessage(idOf(named), header, body))
 	hungUpBefore := t.hungUp
 	t.hungUp = isHangUp(err)
 	switch {
@@ -148,13 +148,13 @@ func isHangUp(err error) bool {
 // classifyResponse returns the error for a response that has not accepted batch. The statuses 400, 413, 415 and 422
 // concern the content, so they reject the messages. Every other failure, including redirects and 401 to 404, can be
 // fixed at the receiver and is retried.
-func (t *httpTarget) classifyResponse(batch []Message, resp *httpclient.Answer) error {
+func (t *httpTarget) classifyResponse(batch []Message, resp *httpclient.BufferedResponse) error {
 	failed := &responseError{
 		target:     httpx.RedactURL(t.spec.URL.Outline),
 		status:     resp.Status,
 		unclear:    resp.Unclear,
 		toLogin:    resp.ToLogin,
-		said:       httpx.Said(resp.Body),
+		said:       httpx.FormatServerMessage(resp.Body),
 		retryAfter: httpx.RetryAfter(resp.Header, time.Now(), time.Hour),
 	}
 	switch resp.Status {
@@ -202,8 +202,8 @@ type responseError struct {
 	target     string
 	status     int
 	unclear    error  // why success could not decide, or nil
-	toLogin    bool   // see httpclient.Answer
-	said       string // see httpx.Said
+	toLogin    bool   // see httpclient.BufferedResponse
+	said       string // see httpx.FormatServerMessage
 	retryAfter time.Duration
 }
 
@@ -230,7 +230,7 @@ var mayHaveMessage = []int{http.StatusFound, http.StatusSeeOther, http.StatusNot
 // isUnavailable reports whether the response says that the receiver is away, is busy or wants a login, whatever the
 // messages are.
 func (e *responseError) isUnavailable() bool {
-	return e.toLogin || e.retryAfter > 0 || httpx.TooMany(e.status) || e.status == http.StatusBadGateway || e.status == http.StatusServiceUnavailable
+	return e.toLogin || e.retryAfter > 0 || httpx.IsRateLimit(e.status) || e.status == http.StatusBadGateway || e.status == http.StatusServiceUnavailable
 }
 
 // retryAfter returns the delay that the receiver requested with Retry-After, or 0.

@@ -56,9 +56,9 @@ func (r *receiver) count() int {
 
 func openHTTP(t *testing.T, url, fields string, trouble func(error)) Sink {
 	t.Helper()
-	clients := httpclient.NewClients(&egress.Guard{AllowLoopback: true}, nil)
-	t.Cleanup(clients.Close)
-	set := NewSet(Options{Stdout: io.Discard, Clients: clients})
+	pools := httpclient.NewPools(&egress.Guard{AllowLoopback: true}, nil)
+	t.Cleanup(pools.Close)
+	set := NewSet(Options{Stdout: io.Discard, HTTP: pools})
 	cache := tokens.NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context()})
 	t.Cleanup(cache.Close)
 	return set.Open(readSpec(t, `{"type": "http", "url": "`+url+`", "retry": {"initial": "10ms", "max": "50ms"}`+fields+`}`), cache, trouble)
@@ -275,7 +275,7 @@ func TestHTTPEndlessAnswer(t *testing.T) {
 func TestHTTPGuard(t *testing.T) {
 	rec := receive(t, ok)
 	ctx, cancel := context.WithCancel(t.Context())
-	set := NewSet(Options{Clients: httpclient.NewClients(&egress.Guard{}, nil)})
+	set := NewSet(Options{HTTP: httpclient.NewPools(&egress.Guard{}, nil)})
 	var reported error
 	s := set.open(readSpec(t, `{"type": "http", "url": "`+rec.URL+`"}`), func(err error) {
 		reported = err

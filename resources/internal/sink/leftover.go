@@ -23,7 +23,7 @@ func (l *Leftover) Count() int { return countData(l.Messages) }
 // The caller holds b.mu.
 func (b *Buffer) keepsQueue() bool {
 	backlog := b.owner.DescribeBacklog()
-	return b.Guard.FindStop().KeepsBuffer && !backlog.Replayable && !backlog.CanWait
+	return b.Hooks.FindStop().KeepsBuffer && !backlog.Replayable && !backlog.CanWait
 }
 
 // endUndelivered keeps or drops everything that the sink has not accepted, and marks the Buffer closed. It is called

@@ -33,7 +33,7 @@ type sinkTest struct {
 
 // judgeMove returns whether the feed may make an optional move now, and begins a test of the sink if that depends on
 // one. The node's loop calls it, and so it doesn't wait for b.mu, whose holder may be writing to the log.
-func (b *Buffer) judgeMove() stall.Verdict {
+func (b *Buffer) judgeMove() stall.MoveVerdict {
 	if !b.mu.TryLock() {
 		return stall.Stay
 	}

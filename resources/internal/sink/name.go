@@ -239,7 +239,7 @@ func checkValues(field, text string, data []byte) error {
 			continue
 		}
 		if _, err := p.evaluate(nameEnv{expr.ParseData(data)}); err != nil {
-			return specs.Wrong(field, fmt.Sprintf("has {%s}, which can't be filled in for the message %s: %v; %s", p.value, data, err, addDefault))
+			return specs.Invalid(field, fmt.Sprintf("has {%s}, which can't be filled in for the message %s: %v; %s", p.value, data, err, addDefault))
 		}
 	}
 	return nil
@@ -247,7 +247,7 @@ func checkValues(field, text string, data []byte) error {
 
 // checkNameLen returns a spec error if the name in text may exceed maxNameLen once it is filled in.
 func checkNameLen(field, text string) error {
-	return specs.WrongIf(len(text)+maxValueLen*strings.Count(text, "{") > maxNameLen, field,
+	return specs.InvalidIf(len(text)+maxValueLen*strings.Count(text, "{") > maxNameLen, field,
 		fmt.Sprintf("has more than %d bytes, counting %d for each placeholder; shorten it", maxNameLen, maxValueLen))
 }
 
@@ -255,15 +255,15 @@ func checkNameLen(field, text string) error {
 func checkName(field, text string, checkExample func(string) error) error {
 	n, err := parseName(text, nil)
 	if err != nil {
-		return specs.Wrong(field, err.Error())
+		return specs.Invalid(field, err.Error())
 	}
 	fixed := n.omitExpressions()
 	example := exampleResource.Replace(fixed)
 	if strings.ContainsAny(example, "{}") {
-		return specs.Wrong(field, "has unknown braces; "+knownPlaceholders)
+		return specs.Invalid(field, "has unknown braces; "+knownPlaceholders)
 	}
 	if strings.Contains(fixed, "${") {
-		err = specs.Overlooked(field, "has a $ before {kind} or {id}; remove it")
+		err = specs.Tolerated(field, "has a $ before {kind} or {id}; remove it")
 	}
 	return errors.Join(err, checkNameLen(field, text), checkExample(example))
 }

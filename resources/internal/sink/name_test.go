@@ -168,7 +168,7 @@ func TestMistakenPlaceholders(t *testing.T) {
 				Sink Spec `json:"sink"`
 			}
 			err := specs.Decode(fmt.Appendf(nil, `{"sink": {%s: %q}}`, test.field, name), &s, s.Sink.Check)
-			if (err == nil) != (test.want == "valid") || cluster.IsOverlooked(err) != (test.want == "overlooked") {
+			if (err == nil) != (test.want == "valid") || cluster.IsTolerated(err) != (test.want == "overlooked") {
 				t.Errorf("%s: %s gives %v, want it to be %s", test.field, name, err, test.want)
 			}
 		}

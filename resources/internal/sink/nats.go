@@ -38,9 +38,9 @@ func defaultNATS() *natsSpec {
 
 func (n *natsSpec) check() error {
 	return errors.Join(
-		specs.WrongIf(n.Subject == "", "subject", "is missing; set the NATS subject to publish to, such as feed.{id}"),
+		specs.InvalidIf(n.Subject == "", "subject", "is missing; set the NATS subject to publish to, such as feed.{id}"),
 		checkName("subject", n.Subject, func(example string) error {
-			return specs.WrongIf(strings.ContainsAny(example, " \t\r\n*>") || strings.Contains("."+example+".", "..") && example != "", "subject",
+			return specs.InvalidIf(strings.ContainsAny(example, " \t\r\n*>") || strings.Contains("."+example+".", "..") && example != "", "subject",
 				fmt.Sprintf("is %q; it must be tokens separated by dots, without wildcards", n.Subject))
 		}),
 		n.Target.Check(),

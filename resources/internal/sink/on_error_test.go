@@ -20,8 +20,8 @@ import (
 func openRefusingSink(t *testing.T, status int, set Options, fields string) (Sink, *receiver) {
 	t.Helper()
 	rec := receive(t, func(_ int, w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
-	set.Clients = httpclient.NewClients(&egress.Guard{AllowLoopback: true}, nil)
-	t.Cleanup(set.Clients.Close)
+	set.HTTP = httpclient.NewPools(&egress.Guard{AllowLoopback: true}, nil)
+	t.Cleanup(set.HTTP.Close)
 	spec := readSpec(t, `{"type": "http", "url": "`+rec.URL+`", "retry": {"initial": "10ms", "max": "100ms", "give_up": "1s"}`+fields+`}`)
 	return NewSet(set).open(spec, ignore), rec
 }

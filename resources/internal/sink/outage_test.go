@@ -118,7 +118,7 @@ func TestWhichAttemptsAreUnanswered(t *testing.T) {
 		`{"type": "nats", "url": "nats://` + closed + `", "subject": "a", "timeout": "100ms"}`: true,
 		`{"type": "file", "path": "a"}`:                                                        true,
 	} {
-		set := newLocalSet(Options{Clients: httpclient.NewClients(&egress.Guard{AllowLoopback: true}, nil), Publish: failToPublish})
+		set := newLocalSet(Options{HTTP: httpclient.NewPools(&egress.Guard{AllowLoopback: true}, nil), Publish: failToPublish})
 		s := set.open(readSpec(t, spec), ignore)
 		var o outage
 		err := s.target.send(t.Context(), sampleMessages(1))
@@ -126,7 +126,7 @@ func TestWhichAttemptsAreUnanswered(t *testing.T) {
 			t.Errorf("%s: %v is unanswered: %t, want %t", spec, err, o.unanswered.HasBegun(), want)
 		}
 		s.Close()
-		set.Clients.Close()
+		set.HTTP.Close()
 	}
 }
 

@@ -21,7 +21,7 @@ func defaultReceive() *receiveSpec { return &receiveSpec{defaultCommon(metrics.S
 
 func (s *receiveSpec) check() error {
 	if s.Format == formatRaw {
-		return specs.Wrong("format", "has no effect on this sink: Receive gets the unchanged data and its metadata")
+		return specs.Invalid("format", "has no effect on this sink: Receive gets the unchanged data and its metadata")
 	}
 	return nil
 }

@@ -35,8 +35,8 @@ func defaultRedis() *redisSpec {
 
 func (r *redisSpec) check() error {
 	return errors.Join(
-		specs.WrongIf(r.Stream == "" && r.Channel == "", "stream", "is missing, and so is channel; set one of them"),
-		specs.WrongIf(r.Stream != "" && r.Channel != "", "channel", "is set, and so is stream; set only one of them"),
+		specs.InvalidIf(r.Stream == "" && r.Channel == "", "stream", "is missing, and so is channel; set one of them"),
+		specs.InvalidIf(r.Stream != "" && r.Channel != "", "channel", "is set, and so is stream; set only one of them"),
 		checkNameLen("stream", r.Stream), checkTaggedName("stream", r.Stream),
 		checkNameLen("channel", r.Channel), checkTaggedName("channel", r.Channel),
 		r.Target.Check(),
@@ -52,15 +52,15 @@ var mistakenTag = regexp.MustCompile(`(?i)\$\{[^{}]*\}|\{ *(\$?|d[at]+|message|m
 func checkTaggedName(field, name string) error {
 	for _, placeholder := range []string{"{kind}", "{id}"} {
 		if at := strings.Index(strings.ToLower(name), placeholder); at >= 0 && !strings.Contains(name, placeholder) {
-			return specs.Wrong(field, fmt.Sprintf("has %s; write %s", name[at:at+len(placeholder)], placeholder))
+			return specs.Invalid(field, fmt.Sprintf("has %s; write %s", name[at:at+len(placeholder)], placeholder))
 		}
 	}
 	n, err := parseName(name, keySyntax)
 	if err != nil {
-		return specs.Overlooked(field, err.Error())
+		return specs.Tolerated(field, err.Error())
 	}
 	if found := mistakenTag.FindString(n.omitExpressions()); found != "" {
-		return specs.Overlooked(field, "has "+found+", which is not replaced; "+knownPlaceholders)
+		return specs.Tolerated(field, "has "+found+", which is not replaced; "+knownPlaceholders)
 	}
 	return nil
 }
@@ -112,7 +112,7 @@ func (t *redisTarget) switchServer(addr string, asking bool) {
 	default:
 		t.visited = append(t.visited, t.conn)
 	}
-	t.server, t.asking = redisServer{t.spec.Place(), addr, t.spec.Timeout}, asking
+	t.server, t.asking = redisServer{t.spec.ConnKey(), addr, t.spec.Timeout}, asking
 	t.conn = t.set.redisConns.Open(t.server, func() *sharedConn { return newSharedConn(t.set.Redis, addr) })
 }
 
@@ -219,7 +219,7 @@ func (t *redisTarget) writeAll(ctx context.Context, writes []redisWrite) (left [
 		}
 		writes = append(failed, writes...)
 		code, same := redisconn.Code(err), countSameName(writes)
-		switch addr, asking := redisconn.Elsewhere(err, from); {
+		switch addr, asking := redisconn.ParseRedirect(err, from); {
 		case code != "" && !byName && same < len(writes):
 			slices.SortStableFunc(writes, func(a, b redisWrite) int { return cmp.Compare(a.name, b.name) })
 			inTx, byName = inTx && !t.noTx, true

@@ -15,7 +15,7 @@ import (
 // redisServer is the pool key of a connection to a Redis server: the server in the spec, or another member of its
 // cluster.
 type redisServer struct {
-	redisconn.Place
+	redisconn.ConnKey
 	addr    string           // empty for the server in the spec
 	timeout cluster.Duration // part of the key, because a timeout may close the connection for all its users
 }

@@ -80,7 +80,7 @@ type Output struct {
 // Options has the parts of a kindenv.Env that sinks use.
 type Options struct {
 	Output
-	Clients *httpclient.Clients
+	HTTP    *httpclient.Pools
 	NATS    *natsconn.Conns
 	Redis   *redisconn.Dialer
 	Publish eventlog.PublishFunc

@@ -85,9 +85,9 @@ func (c *commonSpec) shared() *commonSpec { return c }
 func (c *commonSpec) check() error {
 	switch topic := c.DeadLetter.Topic; {
 	case c.OnError != errorDeadLetter && topic != "":
-		return specs.Wrong("dead_letter", `is set, but on_error is not "dead_letter"`)
+		return specs.Invalid("dead_letter", `is set, but on_error is not "dead_letter"`)
 	case c.OnError == errorDeadLetter && topic == "":
-		return specs.Wrong("dead_letter.topic", "is missing; it names the topic for dead letters")
+		return specs.Invalid("dead_letter.topic", "is missing; it names the topic for dead letters")
 	case topic != "":
 		return checkTopic("dead_letter.topic", topic)
 	}
@@ -100,9 +100,9 @@ func (c *commonSpec) checkFormat() error {
 	switch {
 	case c.Type == metrics.SinkHTTP:
 	case c.Format == formatJSONArray:
-		return specs.Wrong("format", `is "json_array", which only the sink http has; choose another format`)
+		return specs.Invalid("format", `is "json_array", which only the sink http has; choose another format`)
 	case c.Format == formatJSONLines && !hasLines:
-		return specs.Wrong("format", `is "jsonl", which only the sinks http, file and stdout have; choose another format`)
+		return specs.Invalid("format", `is "jsonl", which only the sinks http, file and stdout have; choose another format`)
 	}
 	return nil
 }
@@ -165,15 +165,15 @@ func (s *Spec) UnmarshalJSON(b []byte) error {
 		Format any `json:"format"`
 	}
 	if err := json.Unmarshal(b, &head); err != nil {
-		return specs.Wrong("", `is not an object; use one such as {"type": "stdout"}`)
+		return specs.Invalid("", `is not an object; use one such as {"type": "stdout"}`)
 	}
 	name, _ := head.Type.(string)
 	known := strings.Join(slices.Sorted(maps.Keys(specDefaults)), ", ")
 	switch {
 	case head.Type == nil:
-		return specs.Wrong("type", "is missing; known types are "+known)
+		return specs.Invalid("type", "is missing; known types are "+known)
 	case specDefaults[name] == nil:
-		return specs.Wrong("type", fmt.Sprintf("is %q; known types are %s", fmt.Sprint(head.Type), known))
+		return specs.Invalid("type", fmt.Sprintf("is %q; known types are %s", fmt.Sprint(head.Type), known))
 	}
 	k := specDefaults[name]()
 	if name == metrics.SinkHTTP && (head.Format == formatJSONLines || head.Format == formatJSONArray) {

@@ -74,7 +74,7 @@ func (b *Buffer) Close(completeUntil *time.Time) *Leftover {
 // AwaitDelivery returns when a run that was stopped has nothing left to deliver, or no reason or time to wait for its
 // sink. It polls, so that deliveries pay nothing for it.
 func (b *Buffer) AwaitDelivery() {
-	if !b.Guard.FindStop().MayFlush() {
+	if !b.Hooks.FindStop().MayFlush() {
 		return
 	}
 	var retriesUntil time.Time
@@ -82,7 +82,7 @@ func (b *Buffer) AwaitDelivery() {
 		retriesUntil = time.Now().Add(timeouts.SinkFlush.Duration())
 	}
 	for delay := time.Millisecond; ; delay = min(2*delay, 20*time.Millisecond) {
-		stop := b.Guard.FindStop()
+		stop := b.Hooks.FindStop()
 		isRetrying := time.Now().Before(retriesUntil) && b.Sink.retries.endDelay.Load() == nil
 		if !stop.MayFlush() || !b.continueFlush(stop.IsOptional || isRetrying) || times.Sleep(b.held, delay) != nil {
 			return

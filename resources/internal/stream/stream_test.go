@@ -168,7 +168,7 @@ func TestTimeoutsAndTheStartOfAGap(t *testing.T) {
 
 func TestReconnectFollowsRetry(t *testing.T) {
 	s := New(new(Defaults()), SSE)
-	backoff := s.Reconnect.Pauses(0)
+	backoff := s.Reconnect.Delays(0)
 	backoff.Jitter = "none"
 	findDelay := func(err error, asked time.Duration) time.Duration {
 		f := &pipeline.Failure{Err: err, MinDelay: asked}

@@ -187,7 +187,7 @@ func (c *Cache) refreshIfDue(prepare func() (Login, error)) result {
 	}
 	c.setResult(l.Secret, next)
 	if next.failures != nil && !fence.Ended(c.run) {
-		c.record.book.Logger().Warn("a background refresh of the token has failed",
+		c.record.batcher.Logger().Warn("a background refresh of the token has failed",
 			"kind", c.record.key.Kind, "resource", c.record.key.ID, "err", c.Secrets.HideError(next.failures.err))
 	}
 	return next
@@ -238,7 +238,7 @@ func keepToken(next, current result) result {
 func (c *Cache) isStopping(isUrgent bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.closed || c.guard.IsLeaving() && !isUrgent
+	return c.closed || c.hooks.IsLeaving() && !isUrgent
 }
 
 // awaitBackgroundTurn waits for a turn, after all other logins unless an answer was lost. It releases c.busy meanwhile,

@@ -213,7 +213,7 @@ func TestNoBackgroundRefreshDuringADrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node, leave := context.WithCancel(t.Context())
 		i := &issuer{grant: Grant{Lifetime: time.Hour}}
-		c := NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context(), Guard: &stall.Guard{Leaving: node.Done()}})
+		c := NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context(), Hooks: &stall.Hooks{Leaving: node.Done()}})
 		defer c.Close()
 		c.KeepFresh(i, i.prepareLogin)
 		before := i.answerFor(2*time.Minute, nil)

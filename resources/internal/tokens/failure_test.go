@@ -42,8 +42,8 @@ type scriptedLogin struct {
 	refusals  []bool // the changes of the refusal that OnCheck has reported
 }
 
-func startScriptedLogin(t *testing.T, guard *stall.Guard) *scriptedLogin {
-	s := &scriptedLogin{Cache: NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context(), Guard: guard})}
+func startScriptedLogin(t *testing.T, hooks *stall.Hooks) *scriptedLogin {
+	s := &scriptedLogin{Cache: NewCache(t.Context(), statetest.Run(t, state.EmptyStore{}), cluster.Claim{Held: t.Context(), Hooks: hooks})}
 	t.Cleanup(s.Close)
 	s.login = Login{Secret: "s", RefreshToken: "R0", Request: s.request}
 	s.OnCheck = func(_, refusal error) {
@@ -176,7 +176,7 @@ func TestLostAnswerIsRepeatedWithinSeconds(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			node, leave := context.WithCancel(t.Context())
 			defer leave()
-			s := startScriptedLogin(t, &stall.Guard{Leaving: node.Done()})
+			s := startScriptedLogin(t, &stall.Hooks{Leaving: node.Done()})
 			s.observeFor(2 * time.Minute)
 			if s.queueAnswers(tc.answers...); tc.drains {
 				leave()

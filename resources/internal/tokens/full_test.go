@@ -41,15 +41,15 @@ func (f logFunc) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// runBook replaces the account's Book by one that logs to onLog. stop returns when its Run has returned.
-func (a *account) runBook(o state.Options, onLog logFunc) (stop func()) {
+// runBatcher replaces the account's Batcher by one that logs to onLog. stop returns when its Run has returned.
+func (a *account) runBatcher(o state.Options, onLog logFunc) (stop func()) {
 	o.Log = slog.New(slog.NewTextHandler(onLog, nil))
-	book := state.New(a.store, o)
+	batcher := state.New(a.store, o)
 	ctx, cancel := context.WithCancel(a.Context())
 	var running sync.WaitGroup
-	running.Go(func() { _ = book.Run(ctx) })
+	running.Go(func() { _ = batcher.Run(ctx) })
 	a.Cleanup(running.Wait)
-	a.book = book
+	a.batcher = batcher
 	return func() { cancel(); running.Wait() }
 }
 
@@ -82,8 +82,8 @@ func TestNoRefreshWithoutWritePermission(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	_, book := statetest.Open(t, lease.Config{Endpoints: a.etcd.Endpoints(), User: "node", Password: "hush"})
-	a.wantNoRefresh(NewCache(ctx, book, cluster.Claim{Key: claim.Key, Epoch: claim.Epoch, Held: ctx}), "lacks write permission")
+	_, batcher := statetest.Open(t, lease.Config{Endpoints: a.etcd.Endpoints(), User: "node", Password: "hush"})
+	a.wantNoRefresh(NewCache(ctx, batcher, cluster.Claim{Key: claim.Key, Epoch: claim.Epoch, Held: ctx}), "lacks write permission")
 }
 
 func TestCloseStoresAnUnsavedToken(t *testing.T) {
@@ -94,7 +94,7 @@ func TestCloseStoresAnUnsavedToken(t *testing.T) {
 			a.freeEtcd()
 		}
 	}
-	a.runBook(state.Options{Wrote: onWrite}, func(string) {})
+	a.runBatcher(state.Options{Wrote: onWrite}, func(string) {})
 	c := a.startRun()
 	a.onIssue = a.fillEtcd
 	a.wantToken(c, "one", "")
@@ -105,9 +105,9 @@ func TestCloseStoresAnUnsavedToken(t *testing.T) {
 
 func TestCloseGivesUpBeforeTheStopCountsAsStuck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		book := state.New(nil, state.Options{}) // never runs, so no write succeeds
-		c := NewCache(t.Context(), book, cluster.Claim{Held: t.Context()})
-		c.record.runState, c.record.unsaved = book.Page(cluster.Claim{}), true
+		batcher := state.New(nil, state.Options{}) // never runs, so no write succeeds
+		c := NewCache(t.Context(), batcher, cluster.Claim{Held: t.Context()})
+		c.record.runState, c.record.unsaved = batcher.Open(cluster.Claim{}), true
 		began := time.Now()
 		if c.Close(); time.Since(began) >= 5*time.Second {
 			t.Errorf("Close took %s, want less than 5s", time.Since(began))
@@ -117,7 +117,7 @@ func TestCloseGivesUpBeforeTheStopCountsAsStuck(t *testing.T) {
 
 func TestStoppingNodeStoresAnUnsavedToken(t *testing.T) {
 	a := newAccount(t)
-	stop := a.runBook(state.Options{}, func(line string) {
+	stop := a.runBatcher(state.Options{}, func(line string) {
 		if strings.Contains(line, "waits for etcd") {
 			a.freeEtcd()
 		}
@@ -125,14 +125,14 @@ func TestStoppingNodeStoresAnUnsavedToken(t *testing.T) {
 	a.onIssue = a.fillEtcd
 	a.wantToken(a.startRun(), "one", "")
 	if stop(); a.readRecord() == "" {
-		t.Error("the Book stopped before the refresh token was stored")
+		t.Error("the Batcher stopped before the refresh token was stored")
 	}
 }
 
 func TestStoppingNodeReportsALostToken(t *testing.T) {
 	a := newAccount(t)
 	var last string
-	stop := a.runBook(state.Options{}, func(line string) {
+	stop := a.runBatcher(state.Options{}, func(line string) {
 		if strings.Contains(line, "waits for etcd") {
 			if !strings.Contains(line, "kind=websocket resource=a") { // the node may be killed during the wait
 				t.Errorf("the line before the wait is %q; want it to name the resource", line)

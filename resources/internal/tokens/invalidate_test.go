@@ -15,7 +15,7 @@ func TestRetryDropsOnlyAccessTokens(t *testing.T) {
 	a := newAccount(t)
 	a.wantToken(a.startRun(), "one", "access-1")
 	epoch := statetest.Put(t, a.store, cluster.ClaimPath(a.key), "{}")
-	a.wantToken(NewCache(t.Context(), a.book, cluster.Claim{Key: a.key, Epoch: epoch, Held: t.Context(), Guard: &stall.Guard{Retried: true}}), "one", "access-2")
+	a.wantToken(NewCache(t.Context(), a.batcher, cluster.Claim{Key: a.key, Epoch: epoch, Held: t.Context(), Hooks: &stall.Hooks{Retried: true}}), "one", "access-2")
 	moved := a.startRun()
 	a.wantToken(moved, "one", "access-2")
 

@@ -42,10 +42,10 @@ type entry struct {
 
 // record is a resource's key below state.TokensRoot: a JSON list of entries, newest first.
 type record struct {
-	book     *state.Book
+	batcher  *state.Batcher
 	key      cluster.Key
 	epoch    int64
-	runState *state.Page // opened on first use
+	runState *state.RunState // opened on first use
 	entries  []entry
 	unsaved  bool        // entries has a refresh token that the store may lack
 	outdated atomic.Bool // Cache.InvalidateAll has not reached the store yet; needs no lock
@@ -59,7 +59,7 @@ func (r *record) synchronize(ctx context.Context) error {
 	case r.unsaved:
 		return r.save(ctx, false)
 	case r.runState == nil:
-		r.runState = r.book.Page(cluster.Claim{Key: r.key, Epoch: r.epoch})
+		r.runState = r.batcher.Open(cluster.Claim{Key: r.key, Epoch: r.epoch})
 	}
 	value, err := r.runState.LoadTokens(ctx)
 	if err != nil || len(value) == 0 {

@@ -120,7 +120,7 @@ type Cache struct {
 	Secrets *secrets.Set
 
 	run, held context.Context
-	guard     *stall.Guard
+	hooks     *stall.Hooks
 	registry  *Registry    // nil before Registry.Add
 	shared    *sharedLogin // nil unless Registry.Add has got a login
 
@@ -132,15 +132,15 @@ type Cache struct {
 	ahead   *schedule     // nil before KeepFresh and after Close
 	closed  bool
 
-	history limit.History // of the logins
+	history limit.AttemptHistory // of the logins
 }
 
 // NewCache returns the Cache of the run with the context ctx. It reads nothing yet. Call Close before the run returns.
-func NewCache(ctx context.Context, book *state.Book, c cluster.Claim) *Cache {
+func NewCache(ctx context.Context, batcher *state.Batcher, c cluster.Claim) *Cache {
 	cache := &Cache{
-		Secrets: secrets.NewSet(c.Spec), run: ctx, held: c.Held, guard: c.Guard, busy: make(chan struct{}, 1), record: record{book: book, key: c.Key, epoch: c.Epoch},
+		Secrets: secrets.NewSet(c.Spec), run: ctx, held: c.Held, hooks: c.Hooks, busy: make(chan struct{}, 1), record: record{batcher: batcher, key: c.Key, epoch: c.Epoch},
 	}
-	if c.Guard.IsRetry() {
+	if c.Hooks.IsRetry() {
 		cache.InvalidateAll()
 	}
 	return cache
@@ -162,7 +162,7 @@ func (c *Cache) Close() {
 	for {
 		err := c.record.save(ctx, false)
 		if err == nil || errors.Is(err, state.ErrFenced) || fence.Wait(ctx, storeRetryDelay) != nil {
-			return // after an error, the Book keeps trying
+			return // after an error, the Batcher keeps trying
 		}
 	}
 }

@@ -25,7 +25,7 @@ type account struct {
 	*testing.T
 	etcd    *etcdtest.Server
 	store   *lease.Store
-	book    *state.Book
+	batcher *state.Batcher
 	key     cluster.Key
 	issued  int
 	onIssue func()
@@ -35,13 +35,13 @@ func newAccount(t *testing.T) *account {
 	t.Helper()
 	t.Parallel()
 	etcd := etcdtest.Start(t)
-	store, book := statetest.Open(t, lease.Config{Endpoints: etcd.Endpoints()})
-	return &account{T: t, etcd: etcd, store: store, book: book, key: cluster.Key{Kind: "websocket", ID: "a"}}
+	store, batcher := statetest.Open(t, lease.Config{Endpoints: etcd.Endpoints()})
+	return &account{T: t, etcd: etcd, store: store, batcher: batcher, key: cluster.Key{Kind: "websocket", ID: "a"}}
 }
 
 // startRun claims the resource under a new epoch.
 func (a *account) startRun() *Cache {
-	return NewCache(a.Context(), a.book, cluster.Claim{Key: a.key, Held: a.Context(), Epoch: statetest.Put(a, a.store, cluster.ClaimPath(a.key), "{}")})
+	return NewCache(a.Context(), a.batcher, cluster.Claim{Key: a.key, Held: a.Context(), Epoch: statetest.Put(a, a.store, cluster.ClaimPath(a.key), "{}")})
 }
 
 func (a *account) makeLogin(secret string) Login {
@@ -83,9 +83,9 @@ func (a *account) awaitKey(path string) {
 	})
 }
 
-// flushOutbox returns when the book has sent all its background writes, which it sends in order.
+// flushOutbox returns when the batcher has sent all its background writes, which it sends in order.
 func (a *account) flushOutbox() {
-	a.book.Page(cluster.Claim{Key: a.key, Epoch: int64(a.issued)}).AskNextHolder([]byte("{}"))
+	a.batcher.Open(cluster.Claim{Key: a.key, Epoch: int64(a.issued)}).AskNextHolder([]byte("{}"))
 	a.awaitKey(cluster.AskPath(a.key, fmt.Sprint("epoch-", a.issued)))
 }
 

@@ -117,7 +117,7 @@ func (w *Work) runCommand(ctx context.Context, h *holding) (runResult, error) {
 	var monitoring sync.WaitGroup
 	monitoring.Go(func() { m.run(running) })
 	saved := make(chan error, 1)
-	go func() { saved <- saveCursors(cluster.RightOf(ctx), &h.cursor, p.saves, stop) }()
+	go func() { saved <- saveCursors(cluster.HeldContext(ctx), &h.cursor, p.saves, stop) }()
 	stderr, finishOutput := w.relayOutput(ctx, key, p)
 
 	status := p.Wait(running, func() { w.Node.Reporter().Set(key, r.Epoch, control.StateStopping) })
@@ -126,7 +126,7 @@ func (w *Work) runCommand(ctx context.Context, h *holding) (runResult, error) {
 	monitoring.Wait()
 	p.saves.finish()
 	finishOutput()
-	lastLine, saveErr := stderr.awaitLastLine(cluster.RightOf(ctx), p.saves.path()), <-saved
+	lastLine, saveErr := stderr.awaitLastLine(cluster.HeldContext(ctx), p.saves.path()), <-saved
 	if errors.Is(saveErr, io.ErrUnexpectedEOF) && (status != 0 || ctx.Err() != nil) {
 		saveErr = nil // the command was stopped in the middle of a write
 	}
@@ -146,7 +146,7 @@ func (w *Work) relayOutput(ctx context.Context, key cluster.Key, p *process) (st
 	}
 	prefix := key.String() + ": "
 	stderr, stdoutDone := relayStderr(p.stderr, os.Stderr, prefix), relayStdout(p.stdout, prefix)
-	limited, cancel := limitOutputWait(ctx, cluster.RightOf(ctx), max(w.Grace, stderrTimeout))
+	limited, cancel := limitOutputWait(ctx, cluster.HeldContext(ctx), max(w.Grace, stderrTimeout))
 	return stderr, func() {
 		defer cancel()
 		p.stdout.finish()
@@ -203,7 +203,7 @@ func (w *Work) start(ctx context.Context, r *drm.Resource, in input) (_ *process
 		defer p.stdout.writer.Close()
 		cmd.Stdout = p.stdout.writer
 	}
-	p.Command, err = w.Commands.Start(cluster.RightOf(ctx), cmd, tag)
+	p.Command, err = w.Commands.Start(cluster.HeldContext(ctx), cmd, tag)
 	if err != nil {
 		return nil, cmp.Or(ctx.Err(), newStartError(w.Argv[0], err))
 	}

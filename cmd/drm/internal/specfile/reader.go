@@ -26,13 +26,13 @@ import (
 
 // Result is the outcome of reading one document, or a file that has none.
 type Result struct {
-	File     string             `json:"file"`
-	Kind     string             `json:"kind,omitempty"`
-	ID       string             `json:"id,omitempty"`
-	Valid    bool               `json:"valid"`
-	Skipped  bool               `json:"skipped,omitempty"`  // the file is not a spec; Note has the reason
-	Note     string             `json:"note,omitempty"`     // a remark on a valid result
-	Mistakes []*specs.SpecError `json:"mistakes,omitempty"` // in text order
+	File     string         `json:"file"`
+	Kind     string         `json:"kind,omitempty"`
+	ID       string         `json:"id,omitempty"`
+	Valid    bool           `json:"valid"`
+	Skipped  bool           `json:"skipped,omitempty"`  // the file is not a spec; Note has the reason
+	Note     string         `json:"note,omitempty"`     // a remark on a valid result
+	Mistakes []*specs.Error `json:"mistakes,omitempty"` // in text order
 
 	spec  []byte
 	named bool // the document names its kind and id
@@ -40,15 +40,15 @@ type Result struct {
 
 // toSpecErrors returns the spec errors in err, in text order. Any other error becomes one spec error without a
 // position.
-func toSpecErrors(err error) []*specs.SpecError {
-	var specErrs *specs.Mistakes
+func toSpecErrors(err error) []*specs.Error {
+	var specErrs *specs.Errors
 	switch {
 	case err == nil:
 		return nil
 	case errors.As(err, &specErrs):
 		return specErrs.All
 	}
-	return []*specs.SpecError{{Problem: err.Error()}}
+	return []*specs.Error{{Problem: err.Error()}}
 }
 
 // String returns one line for each error, in the file:line:column format that editors parse, or a single line for a
@@ -70,7 +70,7 @@ func (r Result) String() string {
 			fmt.Fprintf(out, "%s: %s\n", file, text.EscapeControls(m.Problem))
 			continue
 		}
-		fmt.Fprintf(out, "%s:%d:%d: %s\n", file, m.Line, m.Column, m.Says())
+		fmt.Fprintf(out, "%s:%d:%d: %s\n", file, m.Line, m.Column, m.Summary())
 	}
 	return out.String()
 }
@@ -124,7 +124,7 @@ func Check(kind, source string, content []byte) (spec []byte, errs []error) {
 		return nil, []error{errors.New("read spec: this is a document with kind, id and spec; give only its spec, or use drm apply")}
 	}
 	for _, m := range checkSpec(kind, all[0]) {
-		errs = append(errs, Result{File: source, Mistakes: []*specs.SpecError{m}}.asError())
+		errs = append(errs, Result{File: source, Mistakes: []*specs.Error{m}}.asError())
 	}
 	return all[0].JSON, errs
 }
@@ -144,7 +144,7 @@ func (r Result) asError() error { return errors.New(strings.TrimSpace(r.String()
 
 // checkSpec returns the errors in a spec, with their positions in its file. For a custom kind it checks only the fields
 // that all kinds share.
-func checkSpec(kind string, spec document) []*specs.SpecError {
+func checkSpec(kind string, spec document) []*specs.Error {
 	err := control.CheckLimits(spec.JSON)
 	switch field := mask.Find(spec.JSON); {
 	case field != "":
@@ -167,9 +167,9 @@ func checkSpec(kind string, spec document) []*specs.SpecError {
 }
 
 // specErrorAt returns a single error, positioned at the start of doc.
-func specErrorAt(doc document, field, problem string) []*specs.SpecError {
+func specErrorAt(doc document, field, problem string) []*specs.Error {
 	line, column := doc.Locate(1, 1)
-	return []*specs.SpecError{{Line: line, Column: column, Field: field, Problem: problem}}
+	return []*specs.Error{{Line: line, Column: column, Field: field, Problem: problem}}
 }
 
 // Reader reads files and directories of specs for drm apply and drm validate.
@@ -341,8 +341,8 @@ const documentFormat = `{"kind": …, "id": …, "spec": {…}}`
 
 // checkDocument determines which resource doc describes, records that in v, and returns the document's errors. only
 // means that the file has no other document. standalone is as for readFile.
-func (r *Reader) checkDocument(v *Result, doc document, only, standalone bool) []*specs.SpecError {
-	refuse := func(format string, args ...any) []*specs.SpecError {
+func (r *Reader) checkDocument(v *Result, doc document, only, standalone bool) []*specs.Error {
+	refuse := func(format string, args ...any) []*specs.Error {
 		return specErrorAt(doc, "", fmt.Sprintf(format, args...))
 	}
 	key, spec, err := unwrapDocument(doc)
