@@ -58,7 +58,7 @@
 //	admission.go             the limits of a request, in order, with the login and host_limit
 //	admission_validation.go  the wait for the validation handshake
 //	admission_startgate.go   the precedence of webhooks that have sent nothing yet
-//	admission_pacer.go       the rate limit, Retry-After and the circuit breaker
+//	admission_throttle.go    the rate limit, Retry-After and the circuit breaker
 //
 //	writer.go                one transaction at a time
 //	writer_intent.go         the gate that holds a request until its intent is stored

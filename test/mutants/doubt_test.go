@@ -29,7 +29,7 @@ var doubtMutants = []mutant{
 	},
 	{
 		rule: "An outage leaves few events in doubt.", broken: "tries that end in doubt are as frequent as others",
-		edits: []edit{{"resources/webhook/admission_pacer.go", "o.effect == inDoubt && !t.retriesDoubt", "false"}},
+		edits: []edit{{"resources/webhook/admission_throttle.go", "o.effect == inDoubt && !t.retriesDoubt", "false"}},
 		in:    "resources/webhook", test: "TestLongOutageLeavesFewEventsInDoubt", output: `timeouts: \d+ events were tried`,
 	},
 	{
@@ -39,7 +39,7 @@ var doubtMutants = []mutant{
 	},
 	{
 		rule: "Only time in which something fails can disable a webhook.", broken: "a quiet week counts as failing",
-		edits: []edit{{"resources/webhook/admission_pacer.go", "!t.wasIdle || elapsed <= t.maxIdle", "true"}},
+		edits: []edit{{"resources/webhook/admission_throttle.go", "!t.wasIdle || elapsed <= t.maxIdle", "true"}},
 		in:    "resources/webhook", test: "TestQuietTimeIsNoFailure", output: `disabled by one 503`,
 	},
 }

@@ -4,7 +4,7 @@ package mutants
 var eventsMutants = []mutant{
 	{
 		rule: "Events deleted before they were read are reported as a gap.", broken: "deleted events are skipped silently",
-		edits: []edit{{"internal/eventlog/feed.go", "if e.deletedRev <= s.ignoreDeletedRev || e.deletedRev == 0 {", "if e.deletedRev >= s.ignoreDeletedRev || e.deletedRev == 0 {"}},
+		edits: []edit{{"internal/eventlog/subscription.go", "if e.deletedRev <= s.ignoreDeletedRev || e.deletedRev == 0 {", "if e.deletedRev >= s.ignoreDeletedRev || e.deletedRev == 0 {"}},
 		in:    "internal/eventlog", test: "TestDeletedUnreadEventIsAGap", output: `want a gap from`,
 	},
 	{

@@ -64,7 +64,7 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "Cursor writes share requests.", broken: "a lazy write is sent at once",
-		edits: []edit{{"internal/state/page.go", "w.rank = rankLazy", "w.rank = rankRegular"}},
+		edits: []edit{{"internal/state/run_state.go", "w.rank = rankLazy", "w.rank = rankRegular"}},
 		in:    "internal/state", test: "TestWritesShareRequests", output: `lazy: want at most`,
 	},
 	{
@@ -129,12 +129,12 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "A slow etcd gets fewer writes at a time.", broken: "four requests stay in flight",
-		edits: []edit{{"internal/state/batcher.go", "q.inFlight+q.withheld < maxInFlight", "q.inFlight < maxInFlight"}},
+		edits: []edit{{"internal/state/queue.go", "q.inFlight+q.withheld < maxInFlight", "q.inFlight < maxInFlight"}},
 		in:    "internal/state", test: "TestASlowStoreGetsOneRequestAtATime", output: `want one request in flight`,
 	},
 	{
 		rule: "Logins leave room for other writes.", broken: "probes fill each request",
-		edits: []edit{{"internal/state/batcher.go", "maxProbes = maxOps / 3", "maxProbes = maxOps"}},
+		edits: []edit{{"internal/state/queue.go", "maxProbes = maxOps / 3", "maxProbes = maxOps"}},
 		in:    "internal/state", test: "TestProbesLeaveRoomForOtherWrites", output: `want the cursor stored`,
 	},
 	{

@@ -29,7 +29,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A request that was certainly not sent is not in doubt.", broken: "a failed write hides the response",
-		edits: []edit{{"resources/internal/httpclient/clients.go", "\t\ts.broken.Store(err != nil)\n", "\t\tif err != nil {\n\t\t\treturn 0, err\n\t\t}\n"}},
+		edits: []edit{{"resources/internal/httpclient/pools.go", "\t\ts.broken.Store(err != nil)\n", "\t\tif err != nil {\n\t\t\treturn 0, err\n\t\t}\n"}},
 		in:    "resources/internal/httpclient", test: "FuzzRequestIsTrackedAcrossWrites", output: `hides the response`,
 	},
 	{
@@ -54,7 +54,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "An event is delivered only if its whole body was written.", broken: "any 2xx counts",
-		edits: []edit{{"resources/internal/httpclient/post.go", "!resp.request.written && (", "false && ("}},
+		edits: []edit{{"resources/internal/httpclient/client.go", "!resp.request.written && (", "false && ("}},
 		in:    "resources/internal/httpclient", test: "TestAnswerBeforeTheBodyIsAFailure", output: `Accepted:true`,
 	},
 	{
@@ -64,7 +64,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A fresh connection carries one request.", broken: "a fresh connection is reused",
-		edits: []edit{{"resources/internal/httpclient/clients.go", "= takeHandoff, true", "= takeHandoff, false"}},
+		edits: []edit{{"resources/internal/httpclient/pools.go", "= takeHandoff, true", "= takeHandoff, false"}},
 		in:    "resources/internal/httpclient", test: "TestConnectionModes", output: `fresh over http: 1 conn`,
 	},
 	{
@@ -74,22 +74,22 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "Fresh connections don't exhaust ports.", broken: "the client closes first",
-		edits: []edit{{"resources/internal/httpclient/clients.go", "if !s.linger.Load() {", "if true {"}},
+		edits: []edit{{"resources/internal/httpclient/pools.go", "if !s.linger.Load() {", "if true {"}},
 		in:    "resources/internal/httpclient", test: "TestServerClosesFirst", output: `fresh: the server`,
 	},
 	{
 		rule: "A success expression that can't decide leaves a 2xx in doubt.", broken: "an undecided 2xx counts as a refusal",
-		edits: []edit{{"resources/internal/httpclient/post.go", "if ok && err != nil {", "if !ok && err != nil {"}},
+		edits: []edit{{"resources/internal/httpclient/client.go", "if ok && err != nil {", "if !ok && err != nil {"}},
 		in:    "resources/internal/httpclient", test: "TestSuccess", output: `unclear`,
 	},
 	{
 		rule: "In mode once a response is final.", broken: "a 401 is sent again with a new token",
-		edits: []edit{{"resources/internal/httpclient/post.go", " || m.Once {", " {"}},
+		edits: []edit{{"resources/internal/httpclient/client.go", " || m.Once {", " {"}},
 		in:    "resources/internal/httpclient", test: "TestUnauthorizedWithNewCredentials", output: `once:true`,
 	},
 	{
 		rule: "A redirect is a refusal.", broken: "a redirect counts as accepted",
-		edits: []edit{{"resources/internal/httpclient/post.go", "ok := resp.Status/100 == 2", "ok := resp.Status/100 <= 3"}},
+		edits: []edit{{"resources/internal/httpclient/client.go", "ok := resp.Status/100 == 2", "ok := resp.Status/100 <= 3"}},
 		in:    "resources/webhook", test: "TestRedirects", output: `verdict 1, .* want 2`,
 	},
 	{
@@ -104,7 +104,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A blocked HTTP/2 stream buffers little.", broken: "a stream has the default window",
-		edits: []edit{{"resources/internal/httpclient/clients.go", ", MaxReceiveBufferPerStream: streamWindow}", "}"}},
+		edits: []edit{{"resources/internal/httpclient/pools.go", ", MaxReceiveBufferPerStream: streamWindow}", "}"}},
 		in:    "resources/internal/httpclient", test: "TestBlockedStreamsBufferLittle", output: `to each blocked stream`,
 	},
 	{
@@ -119,12 +119,12 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "Only the account's own credentials count as refused.", broken: "a 401 hides the failed refresh",
-		edits: []edit{{"resources/internal/httpclient/post.go", "if err != nil && c.target.Auth.NeedsToken() {", "if err != nil && false {"}},
+		edits: []edit{{"resources/internal/httpclient/client.go", "if err != nil && c.target.Auth.NeedsToken() {", "if err != nil && false {"}},
 		in:    "resources/internal/httpclient", test: "TestPostReportsWhyATokenWasNotReplaced", output: `Status:401`,
 	},
 	{
 		rule: "A refresh token does not expire unused.", broken: "an idle client is not kept fresh",
-		edits: []edit{{"resources/internal/httpclient/post.go", "l != nil && ps.sample == nil {", "false {"}},
+		edits: []edit{{"resources/internal/httpclient/client.go", "l != nil && ps.sample == nil {", "false {"}},
 		in:    "resources/internal/httpclient", test: "TestIdleClientRefreshes", output: `no refresh in the background`,
 	},
 	{

@@ -52,17 +52,17 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "A connect limit applies to the whole cluster: the rate is divided.", broken: "each node gets the whole rate",
-		edits: []edit{{"resources/internal/pacing/budget.go", "lim.Rate.PerSecond()/nodes, float64", "lim.Rate.PerSecond(), float64"}},
+		edits: []edit{{"resources/internal/pacing/connect_limit.go", "lim.Rate.PerSecond()/nodes, float64", "lim.Rate.PerSecond(), float64"}},
 		in:    "resources/internal/pacing", test: "TestConnectLimit$", output: `connections in .* are allowed`,
 	},
 	{
 		rule: "A connect limit applies to the whole cluster: the burst is divided.", broken: "each node gets the whole burst",
-		edits: []edit{{"resources/internal/pacing/budget.go", "float64(lim.Burst)/nodes", "float64(lim.Burst)"}},
+		edits: []edit{{"resources/internal/pacing/connect_limit.go", "float64(lim.Burst)/nodes", "float64(lim.Burst)"}},
 		in:    "resources/internal/pacing", test: "TestConnectLimitOfATakeover", output: `connections in .* are allowed`,
 	},
 	{
 		rule: "A restarted process does not grant the burst again.", broken: "a new bucket is full",
-		edits: []edit{{"resources/internal/pacing/budget.go", "&tokenBucket{updatedAt: l.startedAt,", "&tokenBucket{updatedAt: l.startedAt.Add(-time.Hour),"}},
+		edits: []edit{{"resources/internal/pacing/connect_limit.go", "&tokenBucket{updatedAt: l.startedAt,", "&tokenBucket{updatedAt: l.startedAt.Add(-time.Hour),"}},
 		in:    "resources/internal/pacing", test: "TestConnectLimitOfARestart", output: `connections in .* are allowed`,
 	},
 	{

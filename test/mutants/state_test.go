@@ -4,17 +4,17 @@ package mutants
 var stateMutants = []mutant{
 	{
 		rule: "State is written under the epoch of its claim.", broken: "a write is not guarded by it",
-		edits: []edit{{"internal/state/book.go", "append([]cluster.Guard{w.claim, w.fence}, op.If...)", "append([]cluster.Guard{w.fence, w.fence}, op.If...)"}},
+		edits: []edit{{"internal/state/batcher.go", "append([]cluster.Guard{w.claim, w.fence}, op.If...)", "append([]cluster.Guard{w.fence, w.fence}, op.If...)"}},
 		in:    "internal/state", test: "TestOnlyTheHolderWrites", output: `a write of the holder before`,
 	},
 	{
 		rule: "A delayed copy of an abandoned write can't undo a later write.", broken: "a write that is repeated leaves the fence as it is",
-		edits: []edit{{"internal/state/book.go", "	if w.retried {\n		ops = append(ops,", "	if w.retried && w.fence.Rev < 0 {\n		ops = append(ops,"}},
+		edits: []edit{{"internal/state/batcher.go", "	if w.retried {\n		ops = append(ops,", "	if w.retried && w.fence.Rev < 0 {\n		ops = append(ops,"}},
 		in:    "internal/state", test: "TestALateCopyOfAWriteFails", output: `the late copy was taken`,
 	},
 	{
 		rule: "A write without a response is retried.", broken: "a write that had no answer is given up",
-		edits: []edit{{"internal/state/book.go", "if group = left; ctx.Err() != nil {", "if group = left; failed != nil || ctx.Err() != nil {"}},
+		edits: []edit{{"internal/state/batcher.go", "if group = left; ctx.Err() != nil {", "if group = left; failed != nil || ctx.Err() != nil {"}},
 		in:    "internal/state", test: "TestAWriteOutlivesAFrozenStore", output: `stopped storing state`,
 	},
 	{
@@ -29,7 +29,7 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "A write that is fenced when it is repeated may have been made before.", broken: "the first request is forgotten",
-		edits: []edit{{"internal/state/book.go", "return w.failure(ErrFenced), true", "return writeResult{err: ErrFenced}, true"}},
+		edits: []edit{{"internal/state/batcher.go", "return w.failure(ErrFenced), true", "return writeResult{err: ErrFenced}, true"}},
 		test:  "TestAWriteThatIsFencedWhenRepeated", output: `was made`, in: "internal/state",
 	},
 	{
@@ -64,7 +64,7 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "A stop stores an unsaved refresh token.", broken: "the Batcher drops its outbox",
-		edits: []edit{{"internal/state/book.go", "; b.flushTokens(ctx)", ""}},
+		edits: []edit{{"internal/state/batcher.go", "; b.flushTokens(ctx)", ""}},
 		in:    "resources/internal/tokens", test: "TestStoppingNode", output: `the Batcher stopped before|the last line`,
 	},
 	{

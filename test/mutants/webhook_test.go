@@ -197,7 +197,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Retry-After pauses all requests to the receiver.", broken: "Retry-After delays only one event",
-		edits: []edit{{"resources/webhook/admission_pacer.go", "	at = t.pausedUntil\n", "	at = time.Time{}\n"}},
+		edits: []edit{{"resources/webhook/admission_throttle.go", "	at = t.pausedUntil\n", "	at = time.Time{}\n"}},
 		in:    "resources/webhook", test: "TestRetryAfterSlowsTheLane", output: `was sent before the hour was over`,
 	},
 	{
