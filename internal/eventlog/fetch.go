@@ -44,7 +44,8 @@ type fetch struct {
 	done    chan struct{}
 }
 
-// release returns the room of f, and adapts the window to the result.
+// release frees the bytes that f has reserved, and resizes the window. A failure shrinks the window to at most half of
+// the bytes that were in flight. A fast read grows it by half of the read's bytes, and a slow one shrinks it as much.
 func (w *fetchWindow) release(f fetch, took time.Duration, hasFailed bool) {
 	switch {
 	case hasFailed:
@@ -82,8 +83,8 @@ func (l *Log) estimateSize(e *entry) int64 {
 // fetchValues reads as many of the first entries as the window allows, and returns their records. If another reader has
 // the first entry, fetchValues waits for that read and returns none; the caller then looks into the cache again.
 //
-// A value is cached only if its topic has more Subscriptions than ownReaders, which is 1 if a Subscription reads and
-// otherwise 0. So a backlog with one reader doesn't displace new events.
+// A value is cached only if another Subscription may want it, so that one reader's backlog doesn't displace new events.
+// ownReaders is how many of the topic's Subscriptions are the caller: 1 for Subscription.Next, and otherwise 0.
 func (l *Log) fetchValues(ctx context.Context, entries []*entry, ownReaders int) ([]cluster.Record, error) {
 	f, err := l.awaitRoom(ctx, entries)
 	if err != nil {
@@ -172,8 +173,8 @@ func (l *Log) takeRoom(entries []*entry) (f fetch, ok bool) {
 // isStoredIn reports whether r, a record of the key of e, still has that event.
 func (e *entry) isStoredIn(r cluster.Record) bool { return !r.Deleted && r.Rev == e.at.Rev }
 
-// readEntries returns the events of the first n entries, from the cache or the store. n is at least 1. It omits the
-// events that were deleted or overwritten. ownReaders is that of fetchValues.
+// readEntries reads as many of the first entries as the cache or one fetch provides, and returns that number as n,
+// which is at least 1 unless it fails. found omits the deleted and overwritten events. See fetchValues for ownReaders.
 func (l *Log) readEntries(ctx context.Context, entries []*entry, ownReaders int) (found []events.Event, n int, _ error) {
 	for {
 		if found := l.readCached(entries); len(found) > 0 {

@@ -162,8 +162,8 @@ func (l *Log) Origin(ctx context.Context, k cluster.Key) (events.Position, error
 	return events.Position{Rev: found[0].Created}, nil
 }
 
-// Get returns the event with the given ref, or ErrGone if it is no longer in the log. It may be called while a
-// Subscription is open.
+// Get returns the event with the given ref, or ErrGone if it is no longer in the log. It waits up to 5 s for the index
+// to reach the event's revision. Get doesn't make the Log start reading, so call Subscribe first.
 func (l *Log) Get(ctx context.Context, ref string) (events.Event, error) {
 	name, _, at, err := ParseRef(ref)
 	if err != nil {
@@ -269,7 +269,7 @@ type entry struct {
 	topic *topic
 	cachedValue
 	isCached   bool // cachedValue is set
-	isAdmitted bool // isAdmitted and bytes are those of an Stored
+	isAdmitted bool // see Stored.IsAdmitted; this field and bytes are zero until the value has been seen
 	bytes      int32
 	deletedRev int64 // when the key was, or was seen to be, deleted or overwritten; 0 while it exists
 }

@@ -61,8 +61,8 @@ type PublishFunc func(ctx context.Context, es []events.Event, isAdmitted bool) [
 // An id set with SetID may already belong to an event of another topic or source. The receipt then has a different ID,
 // which is the same each time.
 //
-// isAdmitted says that the caller obeys backpressure: it has checked that the topics are not full. Trim may delete
-// other events early, to make room.
+// isAdmitted means that the caller has checked that the topics are not full. Publish marks such events. When the log is
+// over its budget, trim may delete an unmarked event even though every webhook of its topic still needs it.
 func (p *Publisher) Publish(ctx context.Context, es []events.Event, isAdmitted bool) []events.Receipt {
 	receipts := make([]events.Receipt, len(es))
 	drafts := make([]*draft, 0, len(es))
@@ -90,8 +90,9 @@ func (p *Publisher) Publish(ctx context.Context, es []events.Event, isAdmitted b
 	return receipts
 }
 
-// commitNew writes the first drafts for as long as their ids are new, and returns the rest. A batch that can fill its
-// requests doesn't wait for those of others.
+// commitNew writes drafts without first reading whether their ids are taken, until a request fails, and returns the
+// unwritten drafts. It writes none that need a lease. A batch whose IDs don't ascend takes many small requests, so it
+// shares them with concurrent batches. Any other batch gets its own requests, and waits for no other batch.
 func (p *Publisher) commitNew(ctx context.Context, drafts []*draft) []*draft {
 	if p.unordered == nil || drafts[0].needsLease {
 		return drafts
@@ -113,8 +114,9 @@ type request struct {
 
 // add adds the first drafts of a batch, as many as fit, and returns their number. An empty request takes at least one.
 //
-// Up to MaxCommit guards, the store can send a flat transaction. A draft has no more operations than guards. The events
-// of a request share a revision and are ordered by ID, so an ID out of order must go into the next request.
+// A request holds up to 1 MiB and 120 guards (cluster.MaxCommit). With more guards, the store would have to nest
+// transactions. Operations need no limit, because a draft has no more of them than guards. The events of a request
+// share a revision and are read in the order of their IDs, so an ID out of order must go into the next request.
 func (r *request) add(drafts []*draft) int {
 	if r.written == nil {
 		r.written = map[string]bool{}

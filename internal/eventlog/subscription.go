@@ -166,7 +166,7 @@ func (s *Subscription) pickEntries(limit int) (picked []*entry, gap error) {
 			s.after = at
 		}
 	}
-	for _, e := range picked { // only advancePast passes them
+	for _, e := range picked { // seek has moved past these entries, but must find them again if their read fails
 		s.topics.include(e.topic.readers[s], e)
 	}
 	if g := s.gap; g != nil {
