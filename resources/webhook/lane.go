@@ -15,7 +15,7 @@ const (
 	// that the receiver has rejected don't count, until the total reaches maxUnsettledWithRejected.
 	maxUnsettled             = 1000
 	maxUnsettledWithRejected = 10_000
-	// maxChanges is the most ledger entries that one transaction writes, not counting the cursor.
+	// maxChanges is the most entries that one transaction writes, apart from the cursor, selections and losses.
 	maxChanges = 90
 	// rereadDelay is how long an attempt is postponed if its event can't be read from the source.
 	rereadDelay = time.Second
@@ -47,7 +47,7 @@ type delivery struct {
 	deadReason     string          // why it became a dead letter
 
 	loginErr error // of the login for the current attempt, which then fails without a request
-	mayLeave bool  // the current attempt has its connection, or is sent ahead, so the cursor needs its intent
+	mayLeave bool  // the current attempt may be sent, so each cursor that is written until it ends has its intent
 }
 
 // needsProbe reports whether the request for d is a probe instead of an attempt, because d is in doubt.
@@ -281,7 +281,7 @@ func (l *lane) popNew(now time.Time) *delivery {
 		if l.isCountedAsLost(d) {
 			l.editLosses().Sent++
 		}
-		// not earlier: until here, a dead letter or a note is the event's only record
+		// An event that is read again keeps its dead letter or note while it is queued, because the queue isn't stored.
 		d.firstAttemptAt = l.deleteDeadLetter(d.ref)
 		l.deleteNote(d.ref)
 		l.addToKeyQueue(d)
@@ -400,12 +400,13 @@ func (l *lane) isIdle() bool {
 	return len(l.active) == 0 && len(l.changes) == 0 && !l.cursorDirty && l.numSkipped == 0
 }
 
-// needsIntent reports whether the next holder must know about the attempt of d:
+// needsIntent reports whether the intent of d must be stored before d is sent. Without one, the next holder would send
+// the event again as if it were new. That is wrong in these cases:
 //
-//   - The other modes must not repeat it.
-//   - With an ordering, only the last event of a key may be repeated: 1 2 2, but not 1 2 1 2.
-//   - An event with a ledger entry must count its attempts and keep to retry.schedule.
-//   - An event without a time gets that of its first attempt, which must be the same in a repeat.
+//   - The delivery mode is not at_least_once, so the event must not simply be repeated.
+//   - The spec has an ordering. Only the last event of a key may then be repeated: 1 2 2, but not 1 2 1 2.
+//   - The event has a ledger entry, which must count its attempts and keep to retry.schedule.
+//   - The event has no time. It gets that of its first attempt, which must be the same in a repeat.
 func (l *lane) needsIntent(d *delivery) bool {
 	return l.spec.Delivery != modeAtLeast || l.spec.Ordering != orderNone || d.dir != "" || d.event == nil || l.spec.lacksTime(d.event)
 }

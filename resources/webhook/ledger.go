@@ -15,7 +15,7 @@ import (
 )
 
 // The ledger is the state that the holders of a webhook write below state/webhook/<id>/, each fenced by its epoch, so
-// that the next holder knows the fate of every event. An event is settled or in exactly one of these places:
+// that the next holder knows the fate of every event. An event is settled or in one of these places:
 //
 //	after cursor.at       not consumed yet, or sent ahead of the ledger (writer_ahead.go)
 //	cursor.flight         an attempt may have been sent, or is marked as unsent
@@ -33,8 +33,8 @@ import (
 //	attempts/0 … 9        a ring of the last failed attempts
 //	tests/0 … 7           a ring of the results of the last test events
 //
-// If an entry and cursor.flight name the same attempt, the entry takes precedence: the two are written in one
-// transaction.
+// While a retry is in flight, its event has an entry and is in cursor.flight too. If the entry already counts that
+// attempt, it takes precedence: more than 90 changes take several transactions, and only the last has the cursor.
 const (
 	cursorName = "cursor"
 	waitingDir = "waiting/"
@@ -69,10 +69,11 @@ type cursor struct {
 	Aside   []Aside     `json:"aside,omitempty"`
 	// FailingSince is the time of the first failed attempt since the last delivery.
 	FailingSince time.Time `json:"failing_since,omitzero"`
-	// QuotaAt is the end of the pause after a 429 with which those failures began. A receiver that has accepted events
-	// is expected to accept more then, so the log keeps them for it. Older releases omit it.
+	// QuotaAt is when the receiver's pause ends, if the failures began with a 429. A receiver that has accepted events
+	// before is expected to accept more then, so trim counts the webhook as working until then. Older releases omit it.
 	QuotaAt time.Time `json:"quota_at,omitzero"`
-	// FailedFor is the part of the time since then that counts for disable.failing_for. Older releases omit it and Outage.
+	// FailedFor is how much of the time since FailingSince counts for disable.failing_for. Older releases omit
+	// FailedFor and Outage.
 	FailedFor time.Duration `json:"failed_for_ns,string,omitempty"`
 	Outage    *blindOutage  `json:"outage,omitempty"`
 	Disabled  *Disabled     `json:"disabled,omitempty"`
@@ -101,8 +102,8 @@ func (c *cursor) furthest() events.Position {
 // stamp identifies the spec under which c was written.
 func (c *cursor) stamp() control.Stamp { return control.Stamp{Account: c.Account, SpecRev: c.Spec} }
 
-// replayRange describes a replay that ends before the end of the log. It duplicates a mask, in the format that older
-// releases read.
+// replayRange describes a replay that ends before the end of the log. The events after Until and up to Taken are not
+// sent again. A mask in the entry "selections" says the same, but older releases read only this form.
 type replayRange struct {
 	Until events.Position `json:"until"` // the last event to replay
 	Taken events.Position `json:"taken"` // how far the log had been consumed before the replay
@@ -116,8 +117,8 @@ type intent struct {
 	Key     string    `json:"key,omitempty"` // the ordering key: events with the same key are delivered in order
 	First   time.Time `json:"first,omitzero"`
 	Match   match     `json:"match,omitempty"`
-	// Unsent marks the mere record of an event that the cursor has passed, and whose request has no connection yet. Older
-	// releases take it for an intent.
+	// Unsent means that nothing of this attempt was sent. The event is listed only because the cursor has passed it.
+	// The next holder sends it, and doesn't treat it as in doubt, unless that holder is an older release.
 	Unsent bool `json:"unsent,omitempty"`
 }
 
@@ -162,11 +163,12 @@ type entry struct {
 	Key     string    `json:"key,omitempty"`
 	First   time.Time `json:"first,omitzero"`
 	Since   time.Time `json:"since"`         // when the entry was written
-	Next    time.Time `json:"next,omitzero"` // of the next attempt or probe; zero: when the event before it is settled
+	Next    time.Time `json:"next,omitzero"` // of the next attempt or probe; zero if none is scheduled
 	Status  int       `json:"status,omitempty"`
 	Reason  string    `json:"reason,omitempty"`
 	Match   match     `json:"match,omitempty"`
-	// of the run that left the last attempt without an outcome; see outcomeReport
+	// Epoch is that of the run that left the last attempt without an outcome, or 0. Only that run's outcomeReport may
+	// supply the outcome later.
 	Epoch int64 `json:"epoch,string,omitempty"`
 
 	rev, created int64 // of its key, which is created when the event enters the state

@@ -16,8 +16,8 @@ import (
 )
 
 // loop is the event loop of one run of a webhook. Its goroutine owns the lane and the other components. They do their
-// I/O on other goroutines, and return the results on channels. Each channel can buffer all outstanding results, so that
-// no goroutine blocks on a loop that has exited.
+// I/O on other goroutines, and return the results on channels. No goroutine blocks on a loop that has exited: either
+// its channel can buffer all outstanding results, or it gives up the send when the run ends.
 type loop struct {
 	*scope
 	lane      *lane
@@ -125,9 +125,9 @@ func (lp *loop) run() error {
 	}
 }
 
-// describeStall returns what the node needs to decide on a trial. A move waits for the requests in flight, so that no
-// event is left in doubt. It is therefore put off while there are any, because unanswered ones last until their
-// timeout.
+// describeStall returns the run's streak of requests, or of JetStream reads, that got no answer. If the streak lasts,
+// the node lets another node try the webhook. Requests in flight put that move off (Pinned): it would wait for them, so
+// that no event is left in doubt, and an unanswered request lasts until its timeout.
 func (lp *loop) describeStall() stall.Error {
 	unanswered := cmp.Or(lp.reader.unanswered, lp.lane.throttle.unanswered)
 	if !unanswered.HasBegun() || lp.lane.disabled != nil {
@@ -344,9 +344,9 @@ func (lp *loop) handleGone(d *delivery, now time.Time) {
 	lp.status.lossCheckAt = now
 }
 
-// reviewDoubts attends to the events in doubt. Its first call withholds those that the spec no longer selects, because
-// no attempt would, and they might block their ordering keys. The others get a notice. It returns when to call it
-// again, or zero for never.
+// reviewDoubts sends the notices about events in doubt, and returns when to call it again, or zero for never. Its first
+// call starts a lookup, after which those that the spec no longer selects are withheld and get no notice. An attempt
+// would withhold them too, but an event in doubt may never get one, and might block its ordering key.
 func (lp *loop) reviewDoubts(now time.Time) time.Time {
 	r := &lp.status.doubts
 	if !r.hasStarted {

@@ -77,7 +77,9 @@ func truncateError(err error) error {
 
 // send builds and posts the request of an attempt.
 func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64, beforeWrite writeHook) outcome {
-	signatures := secrets.NewSet(nil) // the run's Set keeps too few for concurrent requests
+	// This Set collects what the request's placeholders compute from secrets, to hide that in errors and responses. The
+	// run's Set remembers only the last 3 values of each, which is too few for concurrent requests.
+	signatures := secrets.NewSet(nil)
 	m, err := s.spec.buildRequest(e, signatures)
 	if err != nil {
 		return outcome{effect: unsendable, err: err}

@@ -9,7 +9,8 @@
 //
 //   - Before a byte of an event is sent, the intent to send it is stored in the ledger, fenced by the claim's epoch.
 //     The outcome is stored after the attempt. If a holder dies in between, the event is in doubt for the next holder:
-//     it may or may not have been sent. Only at_least_once may send a bounded number of events first.
+//     it may or may not have been sent. The exception is at_least_once, which may send up to 256 events before the
+//     ledger records them.
 //   - An intent is stored only once its request has a connection, and a node has a bounded number of intents whose
 //     requests are not written yet.
 //   - An attempt is in doubt only if the receiver may have the complete request. Otherwise it is retried in every

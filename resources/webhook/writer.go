@@ -18,8 +18,8 @@ const (
 	writeRetryDelay = time.Second
 	// maxBatchDelay is the longest time that an outcome waits for others before it is written.
 	maxBatchDelay = 250 * time.Millisecond
-	// connectDelay is how long a write waits for requests that have just begun to connect, to store their intents too.
-	// Until the first has connected, it also waits for as long as it would for other outcomes.
+	// connectDelay is how long a write waits for requests that are connecting, so that it stores their intents too.
+	// While none has connected, the write waits longer by the last transaction's duration, at most maxBatchDelay.
 	connectDelay = 20 * time.Millisecond
 	// idleAfter is the time since its last transaction from which a webhook counts as idle.
 	idleAfter = 100 * time.Millisecond
@@ -46,7 +46,7 @@ type writer struct {
 	hasStoredIntent bool // a transaction of this run has stored an intent
 
 	busy         bool     // a transaction is in progress
-	isLazy       bool     // it may wait for others, so its duration is not that of etcd
+	isLazy       bool     // that transaction may wait to share a request to etcd, so lastDuration ignores it
 	writing      batch    // stored by that transaction
 	settled      []string // refs of the events to acknowledge after it
 	refusal      error    // the last value from refusals
@@ -61,8 +61,9 @@ type batch struct {
 	numAhead  int       // attempts that were started without an intent
 	dueAt     time.Time // when to write, if there are such attempts
 	connectBy time.Time // until when to wait for requests that are connecting
-	// isLate means that one of the requests has missed a write while it connected. It doesn't wait for newer ones, which
-	// a receiver that serves one connection at a time accepts only after it.
+	// isLate means that one of the intents belongs to a request that was admitted before the previous write began. The
+	// batch then doesn't wait for requests that are still connecting. A receiver that serves one connection at a time
+	// would accept those only after it has served the late request.
 	isLate bool
 }
 
