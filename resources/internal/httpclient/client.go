@@ -93,9 +93,9 @@ func (t *Target) classifyResponse(resp *BufferedResponse) {
 	}
 }
 
-// detectLoginRedirect sets resp.ToLogin for the response to a request for the URL asked. A success expression that
-// accepts redirects would lose every message after the end of a session, so it is overruled unless it examines the
-// headers.
+// detectLoginRedirect sets resp.ToLogin and clears resp.Accepted if resp redirects the request for the URL asked to the
+// login page. This overrules a success expression that accepts redirects, which would lose every message once the
+// session has ended. An expression that reads the headers can tell redirects apart, so what it accepts stays accepted.
 func (t *Target) detectLoginRedirect(asked string, resp *BufferedResponse) {
 	if !isRedirect(resp.Status) || resp.Accepted && t.Success.Uses("headers") {
 		return
@@ -269,7 +269,8 @@ func (c *Client) bindSlot(ctx context.Context, limiter *connLimiter) context.Con
 	})
 }
 
-// queryTimeout is the timeout by which a server's window judges a request of Query.
+// queryTimeout is the timeout that Query declares to the limit.Window that bounds the concurrent queries of a server.
+// It ends no request that has begun, but a query that has waited twice as long for a silent server fails unsent.
 const queryTimeout = 15 * time.Second
 
 // Query makes one request without a body to another URL of the same spec, with the target's headers and credentials.

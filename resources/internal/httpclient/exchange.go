@@ -96,7 +96,9 @@ func (c *Client) do(ctx context.Context, r *request) (*BufferedResponse, error) 
 	defer x.end()
 	defer resp.Body.Close()
 	if resp.StatusCode < http.StatusBadRequest && !x.snapshot().declined() {
-		x.awaitWrite() // noteResponse doesn't wait after "100 Continue", and can't for HTTP/2's flow control
+		// The request may still be incomplete. noteResponse doesn't wait for it with expect_continue. With HTTP/2, its
+		// wait blocks the goroutine that reads the server's window updates, so a large body can't finish there.
+		x.awaitWrite()
 	}
 	response := &BufferedResponse{Status: resp.StatusCode, Header: resp.Header}
 	if resp.ContentLength != 0 && response.Status != http.StatusSwitchingProtocols { // after 101 comes no body, and no end
@@ -331,7 +333,8 @@ func (x *exchange) attachConn(info httptrace.GotConnInfo) {
 	x.sent = x.sent || !http1 && len(x.body) == 0
 }
 
-// awaitPermission calls beforeWrite, and closes the exchange if that fails. The wait says nothing about the server.
+// awaitPermission calls beforeWrite, and closes the exchange if that fails. The server doesn't cause this wait, so the
+// wait counts neither towards the request's timeout nor as the server's latency.
 func (x *exchange) awaitPermission() {
 	if x.beforeWrite == nil || x.snapshot().closed {
 		return
@@ -354,7 +357,7 @@ func (x *exchange) noteHeaders() {
 	}
 }
 
-// refuseResend is the request's GetBody. It keeps net/http from repeating the request, which Client.send decides.
+// refuseResend is the request's GetBody. It fails, so that only Client.sendOn can repeat a request, and not net/http.
 func (x *exchange) refuseResend() (io.ReadCloser, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -388,8 +391,9 @@ func (*exchange) Close() error { return nil }
 // declined reports whether the server has answered in place of "100 Continue".
 func (p progress) declined() bool { return p.expect && p.gotResponse && !p.gotContinue && p.read == 0 }
 
-// checkOpen returns an error if nothing more may be written. The clock costs a system call, so it is read only by the
-// last check before bytes leave: with HTTP/1.1 that of http1Conn. The caller holds mu.
+// checkOpen returns an error if the exchange is closed. If last is set, it also checks the caller's context against the
+// clock, in case the process was paused. That costs a system call, so only the last check before bytes leave sets last:
+// http1Conn.Write for HTTP/1.1, and Read or attachConn for HTTP/2. The caller holds mu.
 func (x *exchange) checkOpen(last bool) error {
 	switch {
 	case x.closed:
@@ -455,7 +459,7 @@ type http1Conn struct {
 	exchange atomic.Pointer[exchange] // the latest
 
 	headers   []byte // the start of the request, until it is written
-	inBody    bool   // head is written
+	inBody    bool   // the headers are written
 	remaining int    // bytes of the body that are not written
 }
 
