@@ -17,7 +17,8 @@ const (
 	// maxEventsPerPass limits the events that one pass deletes. It bounds the memory of a pass and the age of its
 	// snapshot of the webhooks' positions.
 	maxEventsPerPass = 20_000
-	// recentAge is how long a delivered event is kept from the first cut, so that a publisher can repeat its request.
+	// recentAge is the age from which a delivered event is among the first to go when the log is too large. A younger
+	// one is spared if possible, because a publisher's retry is recognized as a duplicate only while the event exists.
 	recentAge = 5 * time.Minute
 )
 
@@ -27,7 +28,7 @@ type candidate struct {
 	at     events.Position
 	size   amount
 	reason string
-	rank   int64 // the size of its topic when its turn comes; 0 if it goes by age
+	rank   int64 // the size of its topic without the candidates before it; 0 to order the candidate by age alone
 }
 
 // compareCandidates orders the events of larger topics first, and then the older ones.
@@ -73,7 +74,7 @@ func (p *pass) isExpired(e eventlog.Stored, c class) bool {
 	return e.Rev <= p.maxRetentionRev || c == delivered && e.Rev <= p.retentionRev
 }
 
-// isOld reports whether an event goes before any topic pays.
+// isOld reports whether an event is expired, or is delivered and older than recentAge. Such events are deleted first.
 func (p *pass) isOld(e eventlog.Stored, c class) bool {
 	return p.isExpired(e, c) || c == delivered && e.Rev <= p.recentRev
 }
@@ -100,10 +101,12 @@ func (p *pass) chooseEvents() {
 	}
 }
 
-// chooseOldEvents chooses the expired events, and then old delivered ones as far as the budget requires. Those go even
-// while etcd has room, or steady traffic would keep it nearly full. Only large topics pay for etcd's shortfall, because
-// they would be closed next, unless the small ones are large together. chooseOldEvents sums up the other events in
-// p.topics.
+// chooseOldEvents chooses the expired events, and then the other old ones (see isOld), oldest first, until the log has
+// at most a third of etcd's quota and 100,000 events, or max_events. It does so even while etcd has room, or steady
+// traffic would keep etcd nearly full. It sums up the events that are not old in p.topics.
+//
+// If etcd has a shortfall, chooseOldEvents also chooses that many bytes of old events. It takes them from the topics
+// above a thirtieth of the quota, which the Gate would close next, or from all if the others exceed that size together.
 func (p *pass) chooseOldEvents() {
 	expired, old := eventlog.NewWindow(p.limit, compareCandidates), eventlog.NewWindow(p.limit, compareCandidates)
 	oldOfLarge := eventlog.NewWindow(p.limit, compareCandidates)
@@ -146,7 +149,8 @@ func (p *pass) chooseOldEvents() {
 	p.takeCandidates(payers, amount{inBytes: p.shortfall})
 }
 
-// chooseRecentEvents chooses the recent delivered events that the largest topics pay in one unit.
+// chooseRecentEvents chooses delivered events that are younger than recentAge, if the log exceeds deliveredBudget in
+// the unit u even without its old events. The largest topics lose theirs first.
 func (p *pass) chooseRecentEvents(u unit) {
 	var cut amount
 	if cut[u] = planRecentCut(p.topics, u, p.deliveredBudget[u]); cut[u] == 0 {
@@ -165,9 +169,9 @@ func (p *pass) chooseRecentEvents(u unit) {
 	p.takeCandidates(recent, cut)
 }
 
-// chooseUndeliveredEvents chooses events as far as the undelivered ones alone exceed the budget in one unit. A topic
-// pays with the backlogs of its inactive webhooks, and last with what working webhooks need: with events that have
-// bypassed backpressure, and with those of slow webhooks if another one keeps up.
+// chooseUndeliveredEvents chooses events that webhooks still need, if those alone exceed the budget in the unit u. The
+// largest topics lose theirs first, starting with the events that only inactive webhooks need. An event that a working
+// webhook needs is chosen only if no Gate has admitted it, or if only slow webhooks need it while another keeps up.
 func (p *pass) chooseUndeliveredEvents(u unit) {
 	topics := omitDelivered(p.topics)
 	plan := planCuts(topics, u, p.budget[u])
@@ -266,8 +270,9 @@ func (t *trimmer) newPass() *pass {
 
 // updateBudget sets t.budget for a log that has logBytes, and returns etcd's shortfall.
 //
-// A deletion frees space only when etcd compacts, so each round until then would charge the same shortfall again. A
-// shortage therefore keeps the budget with which it began, unless it closes topics.
+// While etcd stays short of space, the budget stays as it was when the shortage began, unless etcd is so full that
+// topics are closed. A deletion frees space only when etcd compacts, so each round until then would subtract the same
+// shortfall from an ever smaller log.
 func (t *trimmer) updateBudget(ctx context.Context, logBytes int64) (shortfall int64) {
 	space, err := t.env.Etcd.Space(ctx) // the user may lack the permission; the Gate and drm doctor report that
 	if err != nil && t.isShort {

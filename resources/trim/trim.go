@@ -12,8 +12,8 @@
 //   - An event that a webhook has not consumed, or that its ledger refers to, is retained until it is older than
 //     max_retention, or its topic is among the largest of a log beyond its budget: the space in etcd and in the nodes'
 //     index, or a max_events that the spec sets. Each such loss is reported.
-//   - The budget takes no event that a Gate has admitted from a working webhook, unless another webhook of the topic
-//     keeps up.
+//   - An event that a Gate has admitted and a working webhook needs is not deleted for the budget, unless that webhook
+//     is slow while another webhook of the topic keeps up.
 //   - An event's age is the time that holders of this resource have measured on monotonic clocks since it was stored.
 //     It may therefore be retained longer than necessary, but is never deleted early.
 //   - Every deletion is fenced by the holder's epoch, and applies only if the key is unchanged since the decision.
@@ -342,8 +342,8 @@ func parseSpec(raw []byte) (*spec, error) {
 // findMaxEvents returns the number of events that the log's budget has.
 func (s *spec) findMaxEvents() int64 { return cmp.Or(s.MaxEvents, eventlog.MaxIndexed) }
 
-// defaultMaxDelivered is the length of the log from which delivered events go. They are kept only for a replay, which
-// isn't worth a full index in each node's memory.
+// defaultMaxDelivered is the number of events in the log above which delivered ones are deleted before their retention
+// ends, unless max_events is set. They are kept only for a replay, which isn't worth a full index on each node.
 const defaultMaxDelivered = 100_000
 
 // findMaxDelivered returns the part of findMaxEvents that applies to delivered events.
