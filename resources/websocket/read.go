@@ -39,8 +39,8 @@ type frames struct {
 	before time.Time // session.heardAt before it
 }
 
-// readFrames waits for the next message that is not skipped. An idle connection waits here, so its callers keep their
-// stack frames small: with 2 KiB in use, the runtime no longer shrinks a stack to 4 KiB.
+// readFrames waits for the next message that is not skipped. An idle connection waits here, so the callers must keep
+// their stack frames small. The runtime halves an 8 KiB stack only while less than 2 KiB of it is in use.
 func (s *session) readFrames() (frames, error) {
 	for {
 		before := s.heardAt
@@ -222,7 +222,8 @@ func (s *spec) listMembers() []string {
 	return s.ListMembers(s.listProtocolExpressions()...)
 }
 
-// parseMessage sets the value that expressions see of m. That begins a turn for a large message.
+// parseMessage parses m into the variable data of expressions. A message of 8 KiB or more first waits for its share of
+// the node's memory for parsing, which the caller must give back with m.endTurn.
 func (s *session) parseMessage(m *received) {
 	if m.isLarge() {
 		begun := time.Now()
@@ -238,8 +239,8 @@ func (s *session) parseMessage(m *received) {
 
 func (m *received) isLarge() bool { return len(m.data) >= footprint.LargeMessage }
 
-// makeItems returns the items of a message for the sink, appended to the empty slice to. Of a greeting, only the data
-// that came with it is delivered.
+// makeItems returns the items of m for the sink, appended to the empty slice to. A greeting, which is a message that a
+// handshake step expects, is not delivered itself. Only the other items that the expression items finds in it are.
 func (s *session) makeItems(to []sink.Item, m *received) pipeline.Batch {
 	defer m.endTurn()
 	whole, values := sink.Item{Type: "drm.websocket.message", Data: m.data, Since: s.transport.watermark.FindGapStart()}, m.values
@@ -282,7 +283,8 @@ func (s *session) queueItems(m *received, b *pipeline.Batch) (q queued, err erro
 	return q, err
 }
 
-// restoreValue gives m its parsed value back. If a garbage collection has taken that, it is parsed again if it is needed.
+// restoreValue puts the parsed value back into m, after queueItems has held it only weakly. If the garbage collector
+// has freed it, m is parsed again, but only if the handshake, reply, control or ping.from may still read it.
 func (s *session) restoreValue(m *received, parsed weak.Pointer[any]) {
 	if value := parsed.Value(); value != nil {
 		m.values.Data = *value

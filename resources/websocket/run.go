@@ -63,7 +63,7 @@ type socket struct {
 	mustSubscribe bool // a resubscribe rule has matched, so subscribe is to follow resume.send
 
 	stepMu sync.Mutex // see session.step
-	gap    *sink.Gap  // the open gap, not yet reported to the sink, or nil
+	gap    *sink.Gap  // the gap that has not ended yet, or nil; see gap.go for when the sink gets it
 
 	live       atomic.Pointer[session] // the established session, used by Send
 	oldSession *session                // stays open until its replacement is connected; usually nil
@@ -77,13 +77,14 @@ func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (sock *socket, 
 	}
 	sock.gap = sock.feed.FindGapBefore(c)
 	if sock.resume != nil {
-		sock.resume.aliveAt = c.LastRun // an estimate is enough, because it proves no resume
+		// LastRun may be an estimate. That is enough to age the captured values, and never counts as proof of a resume.
+		sock.resume.aliveAt = c.LastRun
 	}
 	r.register(sock)
 	return sock, nil
 }
 
-// buildSocket is the part of newSocket that waits for nothing.
+// buildSocket parses the spec and opens the feed. It runs in a slot of the CPU, so it must not wait for I/O.
 func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, error) {
 	url, spec, err := r.specs.parse(c.Spec)
 	if err != nil && !cluster.IsTolerated(err) {
@@ -161,7 +162,7 @@ func (sock *socket) openSession() (*session, *failure) {
 		return nil, &failure{Failure: *refused}
 	}
 	footprint.GrowStackForRequest()  // not earlier, because thousands of attempts may wait above
-	sock.httpClients.takeTokensEnd() // of earlier connections
+	sock.httpClients.takeTokensEnd() // forgets when the tokens of earlier connections expire
 	conn, transport, cause := sock.dial()
 	if cause != nil {
 		release()
