@@ -46,7 +46,8 @@ func (b *Batch) addFailure(err error) {
 	b.failed = append(b.failed, failedItem{b.Len, err})
 }
 
-// pack makes b about as small as its message, since it may wait for the sink. An Item alone takes over 100 bytes.
+// pack encodes all items but the first into one slice of bytes. An Item takes over 100 bytes without its data, so a
+// batch of small items would otherwise be far larger than its message while it waits for the sink.
 func (b *Batch) pack() {
 	var packed []byte
 	for _, i := range b.items[1:] {
@@ -76,7 +77,8 @@ func (b *Batch) takeItem(n int) sink.Item {
 	return i
 }
 
-// AwaitParsing is footprint.AwaitParsing for a message of f. The turn should last until the rules have made its Batch.
+// AwaitParsing waits until the node has memory to parse a message of 8 KiB or more, and returns at once for a smaller
+// one. The caller calls end once the rules have made the Batch, and before it waits for the sink.
 func (f *Feed) AwaitParsing(message []byte) (end func()) {
 	return footprint.AwaitParsing(f.deliveryCtx, len(message))
 }
@@ -93,7 +95,8 @@ func (f *Feed) Queue(b *Batch) (complete bool, err error) {
 			break
 		}
 		if b.packed != nil && f.config.Buffer == nil && (f.Position()+1)%FlushCount == 0 { // nothing else limits the queue
-			_ = f.Flush() // if it fails, so does Push, whose position then keeps the message from counting as settled
+			// If Flush fails, so does Push. Push still takes a position, so the message never counts as settled.
+			_ = f.Flush()
 		}
 		i := b.takeItem(n)
 		switch err := f.Push(&i); {

@@ -120,9 +120,10 @@ func (c *Connector) ScheduleRetry(message string, f *Failure) cluster.Condition 
 	return cluster.Condition{State: f.State, Err: f, Attempts: c.Backoff.Failures, NextTry: time.Now().Add(delay)}
 }
 
-// Admit waits until an attempt may be made; see Attempt, whose Show and History it sets. It fails immediately while
-// the server has asked this account to wait. The attempt's turn lasts until ShowConnected or EndTurn, or until it has
-// failed. The caller must call release when the connection has ended or could not be made.
+// Admit waits until the node's load and all limits allow the attempt. It sets a.Show and a.History itself. It fails
+// immediately while the server has asked this account to wait. An admitted attempt holds a turn, one of the node's
+// places for attempts at that server, until ShowConnected or EndTurn is called, or connect returns to Run. The caller
+// must call release when the connection has ended or could not be made.
 func (c *Connector) Admit(ctx context.Context, a Attempt) (release func(), _ *Failure) {
 	c.EndTurn(nil)     // a redirect has led here
 	var cpu *limit.CPU // holds back only the first attempt of a run

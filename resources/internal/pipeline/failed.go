@@ -18,8 +18,8 @@ import (
 //
 // The gap, the metric and the notice don't wait, because no source is sure to send the message again.
 
-// SetHasPosition says whether anything is stored or acknowledged because messages are settled. That begins as
-// Config.Replays. While it is true, a file sink syncs each batch.
+// SetHasPosition says whether the kind stores a position or sends acknowledgements for settled messages. The value
+// starts as Config.Replays. While it is true, a file sink syncs each batch to disk before that counts as settled.
 func (f *Feed) SetHasPosition(hasPosition bool) { f.hasPosition.Store(hasPosition) }
 
 // holdPosition keeps Settled before a message that is about to be dropped, if the reason is a failed expression.

@@ -34,22 +34,23 @@ type Config struct {
 	// Replays means that the source sends unsettled messages again, so that they are not lost when the run ends. See
 	// also Feed.SetReplays.
 	Replays bool
-	// IsReplaySure reports whether an optional move may rely on Replays now. It must neither block nor call the Feed. It
-	// is nil if Replays always holds. Otherwise the feed needs a Buffer or HasGrace.
+	// IsReplaySure reports whether the source would really replay if the run stopped now. If so, a move that no
+	// operator has asked for may discard the queue. The function must neither block nor call the Feed. It is nil if
+	// Replays always holds. A feed that sets it also needs a Buffer or HasGrace.
 	IsReplaySure func() bool
 	// QuotesText means that an item that is text is delivered as a JSON string.
 	QuotesText bool
 	// Address is the attribute that names the source in the log.
 	Address slog.Attr
-	// Acks and OnSettled are told of the sink's progress. OnLost is told of positions that have only a gap, before they
-	// are settled, and OnOvertaken that the sink has got messages out of order. All are optional. The functions must
-	// neither block nor call the Feed.
+	// Acks and OnSettled get the position up to which all is settled. OnLost gets the positions for which the sink has
+	// a gap in place of a message, before they are settled. OnOvertaken is called when the sink has accepted messages
+	// out of order. All are optional. The functions must neither block nor call the Feed.
 	Acks        *Acks
 	OnSettled   func(position uint64)
 	OnLost      func(first, last uint64)
 	OnOvertaken func()
-	// FindPlace, if set, returns the place in the source after a position. A run that gets this one's buffer continues
-	// there, so that the source doesn't repeat those messages; see Feed.InheritedPlace.
+	// FindPlace, if set, returns the source's own cursor after a position, such as a websocket's resume values. A run
+	// that inherits this one's queue reads on from there, and so gets no message twice; see Feed.InheritedPlace.
 	FindPlace func(position uint64) any
 }
 
@@ -120,7 +121,8 @@ func Open(ctx context.Context, env *kindenv.Env, c cluster.Claim, config Config)
 	return f
 }
 
-// SetReplays changes Config.Replays, for a source that shows only later whether it can replay.
+// SetReplays says whether the source sends unsettled messages again, for a source that shows this only later. It starts
+// as Config.Replays, which alone decides whether a failed expression holds the position back.
 func (f *Feed) SetReplays(replays bool) { f.replays.Store(replays) }
 
 // Discarded returns the number of buffered messages that CloseBuffer has left to a replay. They are counted in the
@@ -181,7 +183,7 @@ func (f *Feed) Push(i *sink.Item) error {
 	}
 	f.queued.Add(1)
 	f.releasePosition()
-	if f.config.Buffer == nil && !i.Since.IsZero() { // only a connection that has caught up gives its items a start
+	if f.config.Buffer == nil && !i.Since.IsZero() { // Since is set only while the connection has caught up
 		f.readLag.Store(nil)
 	}
 	return f.buffer.Push(f.ctx, *i)

@@ -56,7 +56,8 @@ func (o *owner) Missed(g sink.Gap) bool {
 	return o.config.EmitGaps
 }
 
-// Discarded accounts for messages that the end of the run has left undelivered.
+// Discarded counts n messages that the end of the run has left undelivered, and shows them as lost unless the source
+// replays them. A feed that replays and has no buffer counts nothing, because its next run simply reads them again.
 func (o *owner) Discarded(n int) {
 	if n == 0 || o.config.Buffer == nil && o.replays.Load() {
 		return

@@ -21,8 +21,8 @@ type Env[E any] interface {
 // identifiedEnv is an Env in which filter and transform see the result of the expression "id".
 type identifiedEnv[E any] interface{ WithID(id string) E }
 
-// ItemRules holds the spec fields that apply to each item. A kind whose expression "items" sees other names than these
-// fields do lists the items itself.
+// ItemRules holds the spec fields filter, transform and id, which apply to each item. A kind uses it in place of Rules
+// if its expression "items" needs other variables than these three do. It then evaluates "items" itself.
 type ItemRules[E Env[E]] struct {
 	expr.Shape[E]
 	ID expr.Expression[E, any] `json:"id"`
@@ -109,8 +109,8 @@ func (r *ItemRules[E]) ApplyToItems(f *Feed, to []sink.Item, m sink.Item, value 
 	return b
 }
 
-// checkItemsSize returns an error if the items of a message must not take size bytes. They are in memory together, and
-// the limit of each expression would be multiplied by their number.
+// checkItemsSize returns an error if size, the total bytes of a message's items, exceeds what one expression may make
+// of that message. All items are in memory together, so a limit for each would be multiplied by their number.
 func checkItemsSize(size, messageSize int) error {
 	if limit := expr.MaxOutput(messageSize); size > limit {
 		return fmt.Errorf("items, transform and id make more than %d MiB of a message of %d bytes, which is the limit for its size; "+
@@ -119,8 +119,8 @@ func checkItemsSize(size, messageSize int) error {
 	return nil
 }
 
-// appendItem applies filter, transform and id to i, and reports whether it has appended the result to b.items. id comes
-// last if it can, because it may fail on the messages that filter excludes.
+// appendItem applies filter, transform and id to i, and reports whether it has appended the result to b.items. Unless
+// filter or transform uses the id, id is evaluated last, because it may fail on messages that filter excludes.
 func (r *ItemRules[E]) appendItem(f *Feed, b *Batch, i sink.Item, value any, original *expr.Original, env E) bool {
 	_, early := any((*E)(nil)).(identifiedEnv[E]) // a value would be copied to the heap
 	if early = early && (r.Filter.Uses("id") || r.Transform.Uses("id")); early {
@@ -141,8 +141,9 @@ func (r *ItemRules[E]) appendItem(f *Feed, b *Batch, i sink.Item, value any, ori
 	return true
 }
 
-// ShapeItem applies filter and transform to i, and reports whether i is to be delivered. If i has no data then, it gets
-// value, which is a part of original. original may be nil. The error names the remedy.
+// ShapeItem applies filter and transform to i, and reports whether i is to be delivered. If i still has no data, as
+// after items without a transform, ShapeItem encodes value as its data. value is a part of the message original, which
+// may be nil. The error tells the user what to correct.
 func (r *ItemRules[E]) ShapeItem(f *Feed, i *sink.Item, value any, original *expr.Original, env E) (wanted bool, err error) {
 	if wanted, err = r.Wants(env); wanted {
 		err = r.Make(original, env, &i.Data, &i.ContentType)

@@ -13,8 +13,9 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
-// CloseBuffer delivers the queue for as long as the stop allows, or leaves it to the next run; see sink.Buffer.Close
-// for completeUntil. Afterwards the kind may acknowledge the messages up to Settled, and store that position.
+// CloseBuffer delivers the queue for as long as the stop allows, or passes it to the next run if only sink or buffer
+// was edited and the source can't replay. completeUntil is the time up to which the kind has queued all that the source
+// sent; see sink.Buffer.Close. Afterwards the kind may acknowledge the messages up to Settled, and store that position.
 func (f *Feed) CloseBuffer(completeUntil *time.Time) {
 	left := f.buffer.Close(completeUntil)
 	if left == nil {
@@ -54,8 +55,8 @@ func (f *Feed) InheritedPlace() any {
 }
 
 // extendForGrace returns the context in which a feed without a buffer delivers, and a function to call once the sink is
-// open. With Config.HasGrace, that context outlasts the run as sink.Buffer.Close does. Close alone would not do, because
-// it takes no further messages, and a long response is queued in parts. held is Claim.Held.
+// open. That context is the run's, unless Config.HasGrace is set. It then lasts until held (Claim.Held) or awaitGrace
+// ends it, so that the kind can queue the rest of a long response. sink.Buffer.Close would refuse those messages.
 func (f *Feed) extendForGrace(held context.Context) (_ context.Context, begin func()) {
 	if !f.config.HasGrace || f.env.Sample != nil {
 		return f.ctx, func() {}
@@ -64,8 +65,9 @@ func (f *Feed) extendForGrace(held context.Context) (_ context.Context, begin fu
 	return extended, func() { context.AfterFunc(f.ctx, func() { f.awaitGrace(extended, cancel) }) }
 }
 
-// awaitGrace calls end when the feed has delivered what it has read: its queue is empty, and has stayed so for
-// timeouts.SinkFlush.
+// awaitGrace waits for the queue of a stopped run to be delivered, and calls end at once if the sink fails. Otherwise
+// it calls end after timeouts.SinkFlush (500 ms), or starts over if the stop leaves time and the kind has queued more.
+// In an optional stop, for which nobody waits, it starts over even if nothing was queued.
 func (f *Feed) awaitGrace(extended context.Context, end func()) {
 	f.buffer.AwaitDelivery()
 	if f.sinkFails.Load() {
