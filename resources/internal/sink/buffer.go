@@ -50,8 +50,8 @@ type Owner interface {
 	DeadLettered(error)
 	// Overtaken is called when the sink has accepted a message that it had rejected, after a later one.
 	Overtaken()
-	// MayBlock reports whether Sent may block. If not, Sent may be called with the Buffer locked. Origin and the
-	// following methods may always be.
+	// MayBlock reports whether Sent may block. If it can't, Sent may be called with the Buffer locked. Origin, MayBlock
+	// and all methods below may be called with the Buffer locked in either case.
 	MayBlock() bool
 	// Overhead returns the bytes on the heap that the owner keeps for each item until it is settled.
 	Overhead() int
@@ -61,7 +61,7 @@ type Owner interface {
 	Discarded(n int)
 	// Report publishes the resource's condition.
 	Report(cluster.Condition)
-	// DescribeBacklog returns the facts by which an optional move is judged.
+	// DescribeBacklog returns how far the sink is behind, and whether the source could replay the queue.
 	DescribeBacklog() stall.Backlog
 }
 

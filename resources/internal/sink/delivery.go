@@ -113,7 +113,8 @@ func (b *Buffer) appendMessages(messages []Message, batch []element) []Message {
 	return messages
 }
 
-// listRequiredNames returns the target's names for which a message can lack a value, if it is then dropped.
+// listRequiredNames returns the templates of the sink's subject, stream, channel or topic that differ between messages.
+// A message that can't fill them in is dropped. With on_error dead_letter it is kept, so the result is nil.
 func (s Sink) listRequiredNames() []*nameTemplate {
 	if t, ok := s.target.(namedTarget); ok && s.spec.OnError != errorDeadLetter {
 		return slices.DeleteFunc(t.listNames(), func(n *nameTemplate) bool { return !n.varies() })

@@ -75,7 +75,7 @@ type httpTarget struct {
 	// later messages.
 	retryAt time.Time
 	lastErr responseError
-	hungUp  bool // the receiver closed the connection during the last request
+	hungUp  bool // the last request got no response; see isHangUp
 }
 
 func (t *httpTarget) close() {}
@@ -119,7 +119,9 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 	hungUpBefore := t.hungUp
 	t.hungUp = isHangUp(err)
 	switch {
-	case t.hungUp && hungUpBefore: // a single lost response is no sign, and the same batch has the same webhook-id
+	// Only a second missing response in a row splits the batch. After the first, the same batch is sent again with the
+	// same webhook-id, by which the receiver can recognize a duplicate.
+	case t.hungUp && hungUpBefore:
 		return batchError{err}
 	case err != nil || resp.Accepted:
 		return err
@@ -139,7 +141,8 @@ func (t *httpTarget) newMessage(id string, header http.Header, body []byte) http
 	return m
 }
 
-// isHangUp reports whether the receiver closed the connection without a response, as some do if a body is too large.
+// isHangUp reports whether the receiver closed the connection, as some do if a body is too large, or whether a request
+// that was sent got no response for another reason, such as a timeout.
 func isHangUp(err error) bool {
 	failed, ok := errors.AsType[*httpclient.Error](err)
 	return ok && (failed.Sent || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF))

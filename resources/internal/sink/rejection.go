@@ -20,15 +20,16 @@ import (
 //
 // The gap for 1 therefore arrives after 2, but has the sequence number of 1.
 //
-// An accepted gap proves nothing, because a receiver may ignore its type. With on_error drop or dead_letter, and with a
-// Receive callback, the user has decided, and no message waits. Only the gap for dropped messages does.
+// An accepted gap doesn't show that the sink works, because a receiver may ignore that type of message. With on_error
+// drop or dead_letter, and with a Receive callback, a rejection is final, and no message waits. If the sink also
+// rejects the gap for a dropped message, that gap waits and is sent again, except to a callback.
 
 const (
 	// firstProbes is how many rejected messages may wait before the first delay. The number doubles with each delay, up
 	// to maxProbes. A run of 100 bad messages is passed after three delays, and a run of 256 blocks the feed.
 	firstProbes, maxProbes = 16, 256
-	// The rejected messages may take probeBytesFactor times buffer.max_bytes, so that a few that are too large for the
-	// sink don't block the feed. maxProbeBytes applies to a Buffer that has no limits.
+	// No more probes are sent once the rejected messages take probeBytesFactor times buffer.max_bytes, or maxProbeBytes
+	// if that is not set. The factor keeps a few messages that are too large for the sink from blocking the feed.
 	probeBytesFactor, maxProbeBytes = 4, 16 << 20
 )
 
@@ -181,8 +182,9 @@ func (d *delivery) countAdjacent(messages []Message) int {
 	return n
 }
 
-// sendOwedGaps sends d.rejected, which has only gaps. They stay there if the sink fails, unless the sink is known to
-// work and so rejects gaps as such. giveUpFrom is as in sendMessages.
+// sendOwedGaps sends d.rejected, which must have only gaps. Those that the sink doesn't accept stay there for a retry.
+// They are discarded if sinkWorks is set or the sink is a callback, because that sink works and just wants no gaps.
+// giveUpFrom is as in sendMessages.
 func (d *delivery) sendOwedGaps(ctx context.Context, giveUpFrom time.Time, sinkWorks bool) error {
 	for batch := range slices.Chunk(d.rejected, d.Sink.spec.Batch.Max) {
 		failed, err := d.sendMessages(ctx, batch, giveUpFrom)

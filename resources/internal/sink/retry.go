@@ -13,9 +13,10 @@ import (
 	"github.com/drm-cluster/drm/resources/internal/pacing"
 )
 
-// A timeout or the status 500 may be caused by one message, by the size of the batch, or by a sink that is down. Smaller
-// batches help with the first two, and must not add to the load of the third. So the usual retries carry only the first
-// message. Once the sink accepts that, it works, and a batch that fails is halved without a delay:
+// A timeout or the status 500 may be caused by one message, by the size of the batch, or by a sink that is down.
+// Smaller batches help in the first two cases, but must not mean more requests to a sink that is down. So each retry
+// after a delay carries only the first message. Once the sink accepts that, it is known to work, and from then on a
+// batch that fails is halved and sent again without a delay:
 //
 //	1–8 fail … delay … 1 accepted, 2–5 accepted, 6–8 fail, 6–7 fail, 6 accepted, 7 fails … delay … 7 fails …
 //
@@ -24,7 +25,8 @@ import (
 // The bulk APIs of OpenSearch and Elasticsearch take pairs of lines, and reject half a pair. So halves have even sizes,
 // and if the sink rejects a message that was only split off to test it, pairs take the place of single messages.
 
-// skippedRetries is the number of retries that make way for the attempts with single messages.
+// skippedRetries is how many retries are left out after a batch and then its first message have failed, unless on_error
+// is block. Their delays are added to the next one. That makes up for the extra attempts in search.go.
 const skippedRetries = 3
 
 // batchError marks a failure that a batch with fewer or other messages may not have.

@@ -99,9 +99,10 @@ func (b *Buffer) tryPush(ctx context.Context, e *element) (room chan struct{}, e
 	return nil, nil
 }
 
-// hasRoom reports whether a message of the given size and cost fits. An empty buffer accepts any, because an oversized
-// message would otherwise block forever. The buffer may keep the charge that it had before the message came, so that
-// drop_oldest drops no more than the message needs.
+// hasRoom reports whether a message with size bytes of data and cost bytes of memory fits the spec's limits and the
+// node's memory budget. An empty buffer accepts any, because an oversized message would otherwise block forever.
+// chargeBefore is what the buffer took from the budget when the message came. It may take that much again even if the
+// budget is exceeded, so that drop_oldest drops no more than the message needs.
 func (b *Buffer) hasRoom(size, cost, chargeBefore int64) bool {
 	if b.spec == nil || b.heldCount == 0 {
 		return true
