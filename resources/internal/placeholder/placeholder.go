@@ -63,8 +63,8 @@ func CheckTextToken[E any](field string, t Template[E], hasToken bool) error {
 // intended matches a placeholder, or the unclosed start of one, but not a password that happens to contain "${".
 var intended = regexp.MustCompile(`(?s)\$\{(.*\}|(time|secret|cursor|request|jwt|hmac_\w+)\b)`)
 
-// ParseText returns the template in a field that a release took literally, or nil if text has no placeholder. The error
-// lets a running resource go on with the literal text.
+// ParseText compiles the placeholders of a header, a body or a subprotocol, and returns nil if text has none. Stored
+// specs may have a literal ${ there. So the error rejects only a new spec, and a running resource sends text as it is.
 func ParseText[E any](field, text string) (t Template[E], err error) {
 	if !intended.MatchString(text) {
 		return nil, nil

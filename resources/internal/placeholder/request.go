@@ -15,8 +15,9 @@ type Request[E any] struct {
 	URL URL[E] // set by Check
 }
 
-// Check compiles the URL, and validates all fields. prefix begins their paths, and own lists the headers that drm sets.
-// See URL.Compile for checkURL.
+// Check compiles the URL, and validates all fields. Errors name each field with prefix before it. hasToken says whether
+// the request's auth provides ${token}. own lists the headers that drm sets, and a spec therefore must not. checkURL
+// validates the URL, with an asterisk in place of each placeholder.
 func (r *Request[E]) Check(prefix string, hasToken bool, checkURL func(field, plain string) error, own ...string) error {
 	return errors.Join(
 		r.URL.Compile(prefix+"url", r.WrittenURL, r.Secrets, hasToken, checkURL),
