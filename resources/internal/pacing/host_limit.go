@@ -52,7 +52,8 @@ func nameLimit(group string, perSecond float64) string {
 	return "host_limit " + strconv.FormatFloat(perSecond, 'g', -1, 64) + " " + group
 }
 
-// Join makes the values of a run count as those of its group, until the run calls leave.
+// Join adds l to the ceiling of its group until the run calls leave. The ceiling is the highest rate and the highest
+// concurrency among the group's runs on this node, and limits all their requests together.
 func (l HostLimit) Join(limiter *ConnectLimiter) (leave func()) {
 	if l.Rate == (specs.Rate{}) && l.Concurrency == 0 {
 		return func() {}
@@ -83,7 +84,8 @@ func (l HostLimit) Await(ctx context.Context, limiter *ConnectLimiter, meter *me
 	}
 	held.add(func() (func(), error) { return ceilings.AcquireOf(ctx, own, l.Concurrency) })
 	if held.err == nil && l.Rate != (specs.Rate{}) {
-		// Only one request may be between the rate and the ceiling. Those that gathered there would start together.
+		// A request that has passed the rate may still wait for a slot of the ceiling. If ten waited there, and ten
+		// slots became free, they would start in a burst. So only one at a time may wait for the rate and the ceiling.
 		next.add(func() (func(), error) { return ceilings.AcquireOf(ctx, "next of "+own, 1) })
 		defer next.release()
 		if held.err = next.err; held.err == nil {
