@@ -116,8 +116,9 @@ func (b *Batcher) read(ctx context.Context, paths ...string) (found []cluster.Re
 
 // submit queues w and waits for its result. It returns the new revision of the write's fence key.
 //
-// A write that etcd refuses after an unknown outcome can't fail, because the earlier attempt may have been applied, or
-// may still be. It waits here for its next attempt, where it holds none of the Batcher's maxInFlight places.
+// If an attempt got no response and etcd refuses the next one, submit doesn't return that error, because the first
+// attempt may have been applied, or may still be. It queues the write again after 1 s. Waiting here, and not in the
+// request, leaves all maxInFlight requests free for other writes.
 func (b *Batcher) submit(ctx context.Context, w *pendingWrite) (fence int64, err error) {
 	w.ctx = ctx
 	if err := b.awaitRun(ctx); err != nil {

@@ -19,5 +19,6 @@
 //   - A delayed copy of a request can't overwrite a later write of the same epoch. Each write is also guarded by the
 //     revision of a fence key, which every retry changes.
 //   - A write is sent immediately if no request is in flight. Otherwise it shares the next request with other writes.
+//     Only RunState.WriteLazily may wait, for up to 50 ms, while no request is in flight.
 //   - Token records are sent before all other queued writes. A slow store gets one request at a time.
 package state

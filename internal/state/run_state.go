@@ -131,7 +131,8 @@ func (s *RunState) Write(ctx context.Context, changes ...Change) error {
 	return s.write(ctx, nil, changes, false)
 }
 
-// WriteLazily is Write for a cursor or an intent, which may wait briefly so that it shares a request with others.
+// WriteLazily is Write for a frequent change that is not urgent, such as a cursor. While only such writes are queued,
+// they wait until 50 ms after the node's last request, or until they fill one, so that more share a request.
 func (s *RunState) WriteLazily(ctx context.Context, changes ...Change) error {
 	return s.write(ctx, nil, changes, true)
 }
