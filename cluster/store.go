@@ -75,7 +75,10 @@ func isUnknownOutcome(err error) bool {
 type Urgency bool
 
 // The values of Urgency.
-const HighUrgency, LowUrgency Urgency = true, false
+const (
+	HighUrgency Urgency = true
+	LowUrgency  Urgency = false
+)
 
 // Ack is the response to one renewal. SentAt is a time before the request was sent. A TTL of 0 or less means that the
 // lease no longer exists.
