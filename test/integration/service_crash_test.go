@@ -56,7 +56,7 @@ func TestUnitsRestartAfterACrash(t *testing.T) {
 	t.Parallel()
 	node, cron := readSystemdFile(t, "drm.service"), readSystemdFile(t, "drm-cron@.service")
 	for name, c := range map[string]struct{ unit, resource, ready string }{
-		"run":  {node, "", "worker started"},
+		"run":  {node, "", "term started"}, // at "worker started", the worker may have no signal handlers yet
 		"work": {strings.Replace(node, "ExecStart=drm run --env-file /etc/drm/drm.env", "ExecStart=drm work feed --env-file /etc/drm/drm.env -- /opt/app/job", 1), "feed/a", "(?m)^ran$"},
 		"cron": {cron, "", "(?ms)^ran$.*^ran$"}, // the job's exit code doesn't end drm
 	} {
