@@ -63,7 +63,8 @@ func (s *spec) listEventlessHeaders() placeholder.Headers[requestEnv] {
 	return headers
 }
 
-// newFiller returns the filler for a request that is sent now. hidden gets the values that it computes from secrets.
+// newFiller returns the filler for a request that is sent now. The filler adds every value that it computes from a
+// secret to hidden, so that errors don't show it.
 func (s *spec) newFiller(event exprEnv, token string, hidden *secrets.Set) filler {
 	return filler{
 		Values:  requestEnv{Time: event.Time, exprEnv: event, Common: placeholder.Common{Time: time.Now(), Token: token}},

@@ -47,7 +47,8 @@ type Page struct {
 	Next     any               // the result of pagination.next
 }
 
-// Begin returns a Pager at the first page. hidden gets what is computed from secrets. The error is a *pipeline.Failure.
+// Begin returns a Pager at the first page, or a *pipeline.Failure. The Pager adds every value that a placeholder
+// computes from a secret to hidden, so that errors don't show it.
 func (p *Plan) Begin(cursor string, began time.Time, hidden *secrets.Set) (pg *Pager, err error) {
 	pg = &Pager{plan: p, hidden: hidden, Number: 1, Cursor: cursor}
 	pg.first, err = pg.buildRequest(polling.Env{Time: began, PollTime: began, Cursor: cursor, Page: 1})
