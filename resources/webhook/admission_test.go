@@ -99,7 +99,7 @@ func TestOutcomesAreBatched(t *testing.T) {
 		lp := newLoop(&scope{ctx: t.Context(), Runner: New(kindenv.New(kindenv.Offline())), spec: &s, claim: cluster.Claim{Held: t.Context()}}, &httpclient.ReservedSlots{})
 		lp.writer.hasNewResult, lp.writer.lastDuration, lp.inFlight = true, 10*time.Millisecond, 3
 		end := func(ref string) {
-			lp.results <- attemptResult{delivery: &delivery{ref: ref, mayLeave: true}, unsentErr: errTest}
+			lp.results <- attemptResult{delivery: &delivery{ref: ref, maySend: true}, unsentErr: errTest}
 		}
 		time.AfterFunc(4*time.Millisecond, func() { end("a") })
 		began := time.Now()

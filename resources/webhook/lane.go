@@ -47,7 +47,7 @@ type delivery struct {
 	deadReason     string          // why it became a dead letter
 
 	loginErr error // of the login for the current attempt, which then fails without a request
-	mayLeave bool  // the current attempt may be sent, so each cursor that is written until it ends has its intent
+	maySend  bool  // the current attempt may be sent, so each cursor that is written until it ends has its intent
 }
 
 // needsProbe reports whether the request for d is a probe instead of an attempt, because d is in doubt.
@@ -229,7 +229,7 @@ func (l *lane) activateNext(now time.Time) *delivery {
 	l.active[d.ref] = d
 	if !d.needsProbe() {
 		d.attempt++
-		d.orphanEpoch, d.mayLeave = 0, false
+		d.orphanEpoch, d.maySend = 0, false
 		if d.firstAttemptAt.IsZero() {
 			d.firstAttemptAt = now.UTC().Truncate(time.Millisecond)
 		}
@@ -238,7 +238,7 @@ func (l *lane) activateNext(now time.Time) *delivery {
 }
 
 // addIntent adds the intent for the active attempt of d to the next cursor.
-func (l *lane) addIntent(d *delivery) { d.mayLeave, l.cursorDirty = true, true }
+func (l *lane) addIntent(d *delivery) { d.maySend, l.cursorDirty = true, true }
 
 // nextDueAt returns when the next scheduled delivery or early retry is due, or zero if none is scheduled.
 func (l *lane) nextDueAt() time.Time {

@@ -79,8 +79,8 @@ func (l *lane) buildCursor() cursor {
 		c.At, c.Behind = furthest, new(l.position)
 	}
 	for _, d := range l.active {
-		if d.dir == "" || d.mayLeave && !d.needsProbe() { // otherwise its entry is record enough
-			c.Flight = append(c.Flight, intent{Event: d.ref, Attempt: d.attempt, Match: d.match, Key: d.key, First: d.firstAttemptAt, Unsent: !d.mayLeave})
+		if d.dir == "" || d.maySend && !d.needsProbe() { // otherwise its entry is record enough
+			c.Flight = append(c.Flight, intent{Event: d.ref, Attempt: d.attempt, Match: d.match, Key: d.key, First: d.firstAttemptAt, Unsent: !d.maySend})
 		}
 	}
 	return c

@@ -105,7 +105,7 @@ func TestUnsentIntentIsReported(t *testing.T) {
 	_ = h.awaitState(stateInDoubt)
 	claim := cluster.Claim{Key: k, Epoch: 7}
 	w := &writer{scope: &scope{claim: claim, runState: r.runner.env.Batcher.Open(claim)}}
-	w.addResult(attemptResult{delivery: &delivery{ref: ref, mayLeave: true}, unsentErr: errStopped})
+	w.addResult(attemptResult{delivery: &delivery{ref: ref, maySend: true}, unsentErr: errStopped})
 	w.reportToNextHolder()
 	r.awaitLedger("w", "the event is delivered", func(_ map[string]string, c cursor) bool { return len(c.Taken) > 0 })
 	if last, _ := rec.last(t); rec.counts()[eventID(0)] != 1 || last.Header.Get(headerAttempt) != "1" {

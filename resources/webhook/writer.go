@@ -113,7 +113,7 @@ func (w *writer) addResult(r attemptResult) {
 		return
 	}
 	w.pending.outcomes = append(w.pending.outcomes, r)
-	if !r.delivery.mayLeave {
+	if !r.delivery.maySend {
 		w.numConnecting--
 	}
 }

@@ -70,7 +70,7 @@ func TestWhichWritesWaitForOthers(t *testing.T) {
 		want   bool
 	}{
 		"idle":         {func(*writer) {}, true},
-		"outcome":      {func(w *writer) { w.addResult(attemptResult{delivery: &delivery{mayLeave: true}}) }, false},
+		"outcome":      {func(w *writer) { w.addResult(attemptResult{delivery: &delivery{maySend: true}}) }, false},
 		"open request": {func(w *writer) { w.lane.active["other"] = &delivery{} }, false},
 		"answer":       {func(w *writer) { w.addAnswer(state.Ask{}) }, false},
 		"backlog":      {func(w *writer) { w.lane.queue = []*delivery{{}} }, false},

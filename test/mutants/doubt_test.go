@@ -4,7 +4,7 @@ package mutants
 var doubtMutants = []mutant{
 	{
 		rule: "Only a request that may have left is in doubt.", broken: "a request without a connection has an intent",
-		edits: []edit{{"resources/webhook/lane_persist.go", "Unsent: !d.mayLeave", "Unsent: false"}},
+		edits: []edit{{"resources/webhook/lane_persist.go", "Unsent: !d.maySend", "Unsent: false"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `has never had a connection`,
 	},
 	{

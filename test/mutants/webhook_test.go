@@ -9,7 +9,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Before a byte of an event is sent, the intent is stored.", broken: "the cursor is written without the in-flight events",
-		edits: []edit{{"resources/webhook/lane_persist.go", `d.dir == "" || d.mayLeave && !d.needsProbe()`, "false"}},
+		edits: []edit{{"resources/webhook/lane_persist.go", `d.dir == "" || d.maySend && !d.needsProbe()`, "false"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `is sent again in mode|was neither taken nor is it on record`,
 	},
 	{

@@ -73,9 +73,9 @@ type httpTarget struct {
 
 	// retryAt is the time before which the receiver wants no requests, according to Retry-After. It also applies to
 	// later messages.
-	retryAt time.Time
-	lastErr responseError
-	hungUp  bool // the last request got no response; see isHangUp
+	retryAt    time.Time
+	lastErr    responseError
+	noResponse bool // the last request got no response; see lacksResponse
 }
 
 func (t *httpTarget) close() {}
@@ -116,12 +116,12 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 		named.ID += "-" + batch[len(batch)-1].ID
 	}
 	resp, err := t.client.Post(timeout, t.newMessage(idOf(named), header, body))
-	hungUpBefore := t.hungUp
-	t.hungUp = isHangUp(err)
+	noResponseBefore := t.noResponse
+	t.noResponse = lacksResponse(err)
 	switch {
 	// Only a second missing response in a row splits the batch. After the first, the same batch is sent again with the
 	// same webhook-id, by which the receiver can recognize a duplicate.
-	case t.hungUp && hungUpBefore:
+	case t.noResponse && noResponseBefore:
 		return batchError{err}
 	case err != nil || resp.Accepted:
 		return err
@@ -141,9 +141,9 @@ func (t *httpTarget) newMessage(id string, header http.Header, body []byte) http
 	return m
 }
 
-// isHangUp reports whether the receiver closed the connection, as some do if a body is too large, or whether a request
-// that was sent got no response for another reason, such as a timeout.
-func isHangUp(err error) bool {
+// lacksResponse reports whether the receiver closed the connection, as some do if a body is too large, or whether a
+// request that was sent got no response for another reason, such as a timeout.
+func lacksResponse(err error) bool {
 	failed, ok := errors.AsType[*httpclient.Error](err)
 	return ok && (failed.Sent || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF))
 }
