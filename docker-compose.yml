@@ -1,4 +1,5 @@
 # A demo cluster: three etcd members, three drm nodes, and a websocket feed for the nodes to connect to.
+# It needs Docker Compose 2.23.1 or later, for the access file at the end.
 #
 #	CGO_ENABLED=0 GOOS=linux go build -trimpath -o dist/drm ./cmd/drm
 #	docker compose up --build --detach --wait
@@ -50,6 +51,9 @@ x-drm: &drm
   # drm supervises its own child processes, so it needs no init. Handing off resources can take up to DRM_DRAIN_TIMEOUT.
   stop_grace_period: 30s
   restart: on-failure
+  # Without a limit, each node sizes its buffers as if it had the machine to itself. Equal values mean no swap.
+  mem_limit: 256m
+  memswap_limit: 256m
   # drm writes no files, but read_only can't be set: Compose writes the access file into the container.
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
