@@ -48,7 +48,7 @@ func newMeterSeries(with promauto.Factory, kinds []string) *meterSeries {
 	}
 	budget := footprint.ProcessBudget()
 	with.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "drm_buffered_bytes", Help: "Memory that the messages in the buffers of this process take.",
+		Name: "drm_buffered_bytes", Help: "Memory that the feeds of this process hold for their sinks.",
 	}, func() float64 { return float64(budget.Used()) })
 	return &meterSeries{
 		connections: cacheByKind(with.NewGaugeVec(prometheus.GaugeOpts{

@@ -53,7 +53,6 @@ import (
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/kindenv"
 	"github.com/drm-cluster/drm/resources/internal/paging"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
@@ -128,8 +127,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 	p := &poller{ctx: ctx, spec: s, store: &store{spec: s, runState: r.env.Batcher.Open(c), held: c.Held}}
 	p.removals = paging.Removals[*entity]{Max: s.MaxRemoval, PageType: s.Pagination.Type, Owner: "poll", Noun: "entities"}
 	p.memory = footprint.NewReservation()
-	p.memory.Sink, p.memory.Host = nameSink(s, c.Spec)
-	p.store.sinkHash = shortHash(p.memory.Sink, s.Transform.String()+s.Filter.String())
+	p.store.sinkHash = shortHash(nameSink(c.Spec), s.Transform.String()+s.Filter.String())
 	if err := p.store.load(r.env.Batcher, c); err != nil {
 		return nil, err
 	}
@@ -145,14 +143,11 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 	return p, nil
 }
 
-// nameSink returns a name that specs share if they have the same sink, and one that they share if their sinks have the
-// same host. Another path or other credentials at that host may belong to another customer. raw is the text of s.
-func nameSink(s *spec, raw []byte) (sink, host string) {
-	fields, _ := scan.Members(raw)
+// nameSink returns a name that specs share if they have the same sink.
+func nameSink(spec []byte) string {
+	fields, _ := scan.Members(spec)
 	sum := sha256.Sum256(fields["sink"])
-	fields, _ = scan.Members(fields["sink"])
-	address, _ := scan.Text(fields["url"])
-	return string(sum[:8]), s.Sink.Type() + " " + httpx.HostOf(address)
+	return string(sum[:8])
 }
 
 // close closes the feed's buffer, and stores what the sink has accepted since the last poll.

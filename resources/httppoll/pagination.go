@@ -277,6 +277,8 @@ func (r *round) processPage(p *page, w *paging.Pager, mark *bookmark) (more bool
 // pass ends here, and a later poll makes that request; see backlog.go.
 func (r *round) leavePage(p *page, w *paging.Pager) (mayAsk bool, err error) {
 	store := r.out.store
+	*p = page{Page: p.Page, Cursor: p.Cursor, blank: p.blank} // parsed, it is too large to be kept while the sink is awaited
+	r.out.feed.Hold(0)
 	if err := r.out.flush(); err != nil {
 		return false, err
 	}

@@ -43,6 +43,7 @@ func (p *poller) newRound(began time.Time) *round {
 // run performs the poll. The error is a *pipeline.Failure if a retry may help.
 func (r *round) run() error {
 	defer r.poller.memory.Release()
+	defer r.out.feed.Hold(0)
 	if mayAsk, err := r.chooseCursor(); !mayAsk {
 		return err
 	}
@@ -58,6 +59,7 @@ func (r *round) run() error {
 	if err != nil {
 		return err
 	}
+	r.out.feed.Hold(0) // only the queue is left of the last page
 	return r.finish()
 }
 

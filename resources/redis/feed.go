@@ -11,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/redisconn"
 	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
@@ -59,6 +60,20 @@ func (r *Runner) newFeed(ctx context.Context, c cluster.Claim) (*feed, error) {
 	return f, nil
 }
 
+// chargeReads makes the replies on a connection that f has to itself, and its unread data, count against the node's memory.
+// A reply waits for that until ctx ends. The caller must call f.out.Hold(0) when it has dealt with one.
+func (f *feed) chargeReads(ctx context.Context, conn *redisconn.Conn) {
+	f.out.WatchSocket(conn.Socket())
+	conn.AskForRoom(func(size, limit int) error { return f.out.AwaitRoom(ctx, size, limit) })
+}
+
+// awaitRoom waits until there is memory for a reply that is too small to ask for it. It keeps none, because the server
+// may hold the next read open.
+func (f *feed) awaitRoom() error {
+	defer f.out.Hold(0)
+	return f.out.AwaitRoom(f.ctx, redisconn.SmallReply, redisconn.SmallReply)
+}
+
 // item is a pub/sub message, a stream entry or a list element.
 type item struct {
 	channel string // or the key of the stream or list
@@ -88,6 +103,8 @@ func (f *feed) handleMessage(i item) {
 	f.mu.Lock()
 	f.flushGap() // a message may arrive before the other channels are confirmed
 	f.mu.Unlock()
+	_ = f.out.AwaitRoom(f.ctx, len(i.data), len(i.data)) // after a stop it is queued anyway
+	defer f.out.Hold(0)
 	if f.isTooLong(i.data) {
 		f.dropTooLong(i, "")
 	} else {

@@ -11,12 +11,15 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/tcp"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/specs/secrets"
 	"github.com/drm-cluster/drm/resources/internal/pacing"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/redisconn"
+	"github.com/drm-cluster/drm/resources/internal/sink"
 )
 
 // hubKey identifies a hub. Resources with equal keys share a connection. It contains secrets and must not be printed.
@@ -53,6 +56,7 @@ type hub struct {
 	stop      context.CancelFunc
 	done      chan struct{}      // closed when run has returned
 	connector pipeline.Connector // used only by the goroutine of run
+	socket    footprint.Socket   // unless the feed of owner counts it
 
 	mu         sync.Mutex
 	topics     map[topic][]*subscription // subscribers of each topic; the slices are copied on write
@@ -321,6 +325,13 @@ func (h *hub) dial(ctx context.Context) (*redisconn.Conn, error) {
 // serve subscribes to all topics on conn and reads until the connection ends.
 func (h *hub) serve(ctx context.Context, conn *redisconn.Conn) error {
 	l := &hubConn{conn: conn, wake: make(chan struct{}, 1), unsubscribing: map[topic]int{}, openedAt: time.Now()}
+	if h.owner != nil && h.owner.spec.Buffer.OnFull == sink.FullBlock {
+		h.owner.chargeReads(h.owner.ctx, conn)
+		defer h.owner.out.Hold(0)
+	} else {
+		h.socket.Set(tcp.Unwrap(conn.Socket()))
+		defer h.socket.Set(nil)
+	}
 	h.mu.Lock()
 	h.link, h.pingedAt = l, l.openedAt // nothing is subscribed yet
 	conn.SetLimits(h.limits)
@@ -397,6 +408,7 @@ func (h *hub) readLoop(l *hubConn) error {
 			err = h.handleErrorReply(l, err)
 		case err != nil:
 		case isPush && p.isMessage():
+			h.socket.CountRead(len(p.data))
 			h.dispatch(l, p)
 		default:
 			err = h.handleReply(l, p)

@@ -81,7 +81,7 @@ func processingKey(key, id string) string {
 
 // run delivers elements until the run ends or the connection fails.
 func (r *listReader) run() error {
-	for r.ctx.Err() == nil {
+	for r.ctx.Err() == nil && r.awaitRoom() == nil {
 		if !r.hasSettled() && (len(r.queued) >= maxQueued || r.queuedBytes >= 4*r.spec.maxRead()) {
 			if err := r.removeExcluded(); err != nil {
 				return fmt.Errorf("remove excluded elements: %w", err)
@@ -97,12 +97,14 @@ func (r *listReader) run() error {
 			return fmt.Errorf("read the processing list: %w", err)
 		}
 		r.queueElements(elements)
+		r.out.Hold(0)
 		if err := r.out.Flush(); err != nil {
 			return err
 		}
 		if err := r.removeSettled(); err != nil {
 			return err
 		}
+		r.out.Hold(0)
 		r.out.Linger(len(elements))
 	}
 	return fence.Cause(r.ctx)

@@ -92,6 +92,8 @@ func (f *feed) connectOnce(connCtx context.Context, at redirect, use func(*ownCo
 	cause = runConnection(f.ctx, &f.connector, &f.spec.Target, f.spec.ConnectLimit, dial, func(conn *redisconn.Conn) error {
 		defer context.AfterFunc(connCtx, func() { _ = conn.Close() })()
 		conn.SetLimits(f.spec.limits())
+		f.chargeReads(connCtx, conn)
+		defer f.out.Hold(0)
 		err := use(&ownConn{Conn: conn, asking: at.asking})
 		to.addr, to.asking = redisconn.ParseRedirect(err, conn.Addr)
 		return err

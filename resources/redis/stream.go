@@ -43,6 +43,9 @@ func (f *feed) readStream(writeCtx context.Context, c *cursor, conn *ownConn) er
 		return err
 	}
 	for {
+		if err := f.awaitRoom(); err != nil {
+			return err
+		}
 		r, err := f.readBatch(c, conn)
 		if err != nil {
 			return err
@@ -105,6 +108,7 @@ func (f *feed) readBatch(c *cursor, conn *ownConn) (r streamBatch, err error) {
 	if err != nil {
 		return r, fmt.Errorf("inspect stream: %w", err)
 	}
+	f.out.Hold(0)                                    // that reply has had the first and the last entry
 	f.reportConnected(conn, "cursor", c.at.String()) // before the read that may block
 	r.gap, r.from, r.added = c.detectGap(s)
 	reply, err := conn.receive()
@@ -141,5 +145,6 @@ func (f *feed) deliverBatch(c *cursor, r streamBatch) error {
 		size += e.size
 		c.avgSize = size / (n + 1)
 	}
+	f.out.Hold(0)
 	return f.out.Flush()
 }

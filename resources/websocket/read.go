@@ -44,6 +44,7 @@ type frames struct {
 func (s *session) readFrames() (frames, error) {
 	for {
 		before := s.heardAt
+		s.feed.Hold(0) // the last message is queued
 		kind, reader, err := s.conn.NextReader()
 		if err != nil {
 			return frames{}, err
@@ -71,6 +72,7 @@ func (s *session) decodeMessage(f frames) (m received) {
 	if m.data, m.text, err = s.spec.inflate(f.data, f.text); err != nil {
 		s.logExprError(err)
 	}
+	s.feed.Hold(len(m.data))
 	if m.endTurn = func() {}; s.spec.parses {
 		m.values.Resume = s.resume.values()
 		s.parseMessage(&m)
@@ -98,10 +100,14 @@ func (s *session) isPong(values exprEnv) bool {
 // hundred kilobytes of compressed zeros expand to hundreds of megabytes.
 func (s *session) readAll(r io.Reader, isText bool) ([]byte, error) {
 	limit := int(s.spec.messageLimit())
-	data := make([]byte, 0, s.sizeHint+1) // one spare byte to detect EOF without growing
+	var data []byte
 	for {
 		if len(data) == cap(data) {
-			data = append(data, 0)[:len(data)]
+			more := max(s.sizeHint+1-len(data), 1) // one spare byte to detect EOF without growing
+			if err := s.awaitRoom(len(data) + more); err != nil {
+				return nil, err
+			}
+			data = slices.Grow(data, more)
 		}
 		n, err := r.Read(data[len(data):cap(data)])
 		data = data[:len(data)+n]
@@ -124,6 +130,22 @@ func (s *session) readAll(r io.Reader, isText bool) ([]byte, error) {
 	}
 }
 
+// awaitRoom waits until the node has memory for size bytes of a message. That time doesn't count against the server.
+func (s *session) awaitRoom(size int) error {
+	limit := int(s.spec.messageLimit())
+	if s.transport.busy && s.feed.IsShort() { // the next read takes a chunk, which a feed keeps if it then waits
+		size, limit = size+readAhead, limit+readAhead
+	}
+	if s.feed.TryRoom(size, limit) {
+		return nil
+	}
+	begun := time.Now()
+	err := s.feed.AwaitRoom(s.ctx, size, limit)
+	s.waitingSince = time.Now()
+	s.extendDeadlines(s.waitingSince.Sub(begun))
+	return err
+}
+
 var (
 	errSkipped     = errors.New("a message was skipped")
 	errInvalidUTF8 = errors.New("a text message that is not valid UTF-8 was skipped; set validate_utf8 to false to accept it")
@@ -133,6 +155,7 @@ var (
 func (s *session) skipOversized(r io.Reader) error {
 	s.reportSkipped(metrics.DropTooBig,
 		fmt.Errorf("a message of more than %d bytes was skipped; see max_message_size and max_decompressed_size", s.spec.messageLimit()))
+	s.feed.Hold(0)
 	chunk := chunkPool.Get().(*[readAhead]byte)
 	defer chunkPool.Put(chunk)
 	for {

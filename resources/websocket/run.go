@@ -172,13 +172,13 @@ func (sock *socket) openSession() (*session, *failure) {
 	sock.connector.CountAttempt(attempt.Server, nil)
 	s := sock.newSession(conn, transport)
 	s.releaseLimit = release
+	sock.feed.WatchSocket(transport.Conn)
 	if err := s.establish(); err != nil {
 		cause := s.classifyError(err)
 		s.close()
 		return s, cause
 	}
 	sock.live.Store(s) // first, so that a client that sees "connected" can send
-	sock.feed.WatchSocket(transport.Conn)
 	sock.connector.ShowConnected("resumed", s.resumed)
 	s.startAlarms()
 	return s, nil

@@ -92,6 +92,7 @@ func (s *session) close() {
 	}
 	_ = s.transport.Close() // first, to unblock an alarm that is writing; may be closed already
 	s.stopTasks()
+	s.feed.Hold(0)
 	s.acks.DiscardFor(s)
 	s.pings.stop()
 	s.renewal.stop()

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
 	"github.com/drm-cluster/drm/resources/internal/placeholder"
@@ -58,15 +59,20 @@ func (r *subscribeRequest) inheritCredentials(s *spec) {
 // fetchSnapshots requests the snapshots with values in their placeholders, and keeps their items for queueSnapshots.
 func (s *session) fetchSnapshots(values exprEnv) error {
 	var batches []pipeline.Batch
+	held := 0
 	for i := range s.spec.Requests {
 		r := &s.spec.Requests[i]
 		if !r.Deliver {
 			continue
 		}
+		if err := s.awaitRoom(held + footprint.LargeBody); err != nil { // its size is not known yet
+			return err
+		}
 		run := s.env.Sample
 		isMadeUp := run != nil && len(run.Samples) == 0
 		result, cause := s.callWhileConnecting(fmt.Sprintf("subscribe_http[%d]", i), &r.httpCall, s.httpClients.subscribe[i], values)
-		switch {
+		held += len(result.body)
+		switch s.feed.Hold(held); {
 		case cause != nil:
 			cause.isOfSnapshot = true
 			return cause

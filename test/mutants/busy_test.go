@@ -54,8 +54,33 @@ var busyMutants = []mutant{
 	},
 	{
 		rule: "Buffers share a budget.", broken: "only their specs limit them",
-		edits: []edit{{"resources/internal/sink/budget.go", "return charge == 0 ||", "return charge >= 0 ||"}},
+		edits: []edit{{"internal/base/footprint/holding.go", "return charge == 0 ||", "return charge >= 0 ||"}},
 		in:    "resources/internal/sink", test: "TestLargestBuffersAreFullFirst", output: `want a use between`,
+	},
+	{
+		rule: "A feed waits before it reads.", broken: "one with nothing queued reads anyway",
+		edits: []edit{{"resources/internal/sink/reading.go", "case isFirst && b.holding.FitsFirst(charge),", "case isFirst,"}},
+		in:    "resources/internal/sink", test: "TestOutageStaysWithinTheBudget", output: `want at most the budget`,
+	},
+	{
+		rule: "Feeds with a working sink go on in another's outage.", broken: "one server's sinks may take the whole overdraft",
+		edits: []edit{{"internal/base/footprint/overdraft.go", "if l.taken >= (quarters", "if i != 1 && l.taken >= (quarters"}},
+		in:    "resources/internal/sink", test: "TestOutageStaysWithinTheBudget", output: `not to wait`,
+	},
+	{
+		rule: "A feed that waits for memory keeps its socket's messages.", broken: "it counts as caught up",
+		edits: []edit{{"resources/internal/sink/move.go", "backlog.Unread, b.waiters > 0 && b.heldCount == 0:", "backlog.Unread:"}},
+		in:    "resources/internal/sink", test: "TestFeedThatWaitsBeforeItsFirstMessage", output: `want the feed to stay`,
+	},
+	{
+		rule: "A feed that waits for its turn blames nobody.", broken: "each refusal counts as a blocked sink",
+		edits: []edit{{"internal/base/footprint/overdraft.go", "l.blocked > 0", "true"}},
+		in:    "resources/internal/sink", test: "TestHealthyFeedsTakeTurnsAtTheOverdraft", output: `want no error`,
+	},
+	{
+		rule: "The sockets of a crowded node don't grow.", broken: "the kernel decides",
+		edits: []edit{{"internal/base/footprint/socket.go", "tcp.FixCapacity(conn, true)", "tcp.FixCapacity(conn, false)"}},
+		in:    "internal/base/footprint", test: "TestCrowdedSocketsDontGrow", output: `want growth only`,
 	},
 	{
 		rule: "A feed whose sink works has room.", broken: "it gets only an equal share",

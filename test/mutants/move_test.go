@@ -24,7 +24,7 @@ var moveMutants = []mutant{
 	},
 	{
 		rule: "A backlog in a connection counts as buffered.", broken: "a stream moves as soon as its sink is repaired",
-		edits: []edit{{"resources/internal/sink/move.go", "case backlog.Unread:", "case false:"}},
+		edits: []edit{{"resources/internal/sink/move.go", "case backlog.Unread,", "case false,"}},
 		in:    "resources/internal/pipeline", test: "TestAFeedStaysAfterARepair", output: `want a move after`,
 	},
 	{

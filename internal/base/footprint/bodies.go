@@ -19,15 +19,15 @@ const (
 	bodyBudget = 12 << 20
 	// A turn lasts while its holder waits for a server or a sink for up to maxWait at a time, and maxPatience in all.
 	maxWait, maxPatience = time.Second, 5 * time.Second
-	// maxRequestWait is how long a turn lasts for a request. It lets a slow server have many requests open.
-	maxRequestWait = 100 * time.Millisecond
+	// MaxRequestWait is how long a turn lasts for a request. It lets a slow server have many requests open.
+	MaxRequestWait = 100 * time.Millisecond
 	// delayPerMiB lets smaller responses overtake a waiting one for that long.
 	delayPerMiB = 5 * time.Second
 	// longWait is the time after which a wait is explained.
 	longWait = 30 * time.Second
 )
 
-var errLongWait = errors.New("waiting for memory: other large responses are being handled, or wait for the same sink")
+var errLongWait = errors.New("waiting for memory: other large responses are being handled")
 
 // Bodies lets the large responses of a process take turns, because handling one takes a few times its size. The zero
 // value is ready to use.
@@ -37,10 +37,8 @@ var errLongWait = errors.New("waiting for memory: other large responses are bein
 // A download waits only if others have used up Reservation.Spare, because its server may give up, and may not hand the
 // same data out again.
 //
-// A response whose sink keeps it waiting is stalled, and its turn passes on. It still has its memory, so stalled
-// responses beyond the budget hold back the others for the same sink. They do that for a limited time, since the sink
-// may refuse only them. That time doubles with each further budget, so an outage of an hour costs about ten.
-// Stalled responses beyond Reservation.Spare do the same for all sinks of their host, which is then probably down.
+// Turns bound the work in progress. A response that waits for its sink passes its turn on, and its feed's Holding bounds
+// those.
 type Bodies struct {
 	measureBudget func() int // nil means bodyBudget
 
@@ -57,11 +55,7 @@ var processBodies = Bodies{admitted: make(chan struct{}, 1)}
 // Reservation is one resource's claim to memory for a response. Its methods must not be called concurrently.
 type Reservation struct {
 	Bodies *Bodies
-	Sink   string // equal for responses that go to the same place
-	Host   string // equal for sinks that may be down together
-	// Spare is the memory for responses without a turn, in bytes: once for those that wait, and once for the stalled ones
-	// of each Host. 0 means unlimited.
-	Spare int64
+	Spare  int64 // the memory for all responses that wait for a turn, in bytes; 0 means unlimited
 
 	lastSize   int           // of the last response, if that was large
 	spooled    int64         // the memory of a response that Spool has read and that has had no turn since
@@ -71,18 +65,13 @@ type Reservation struct {
 	waited     time.Duration // for the sink
 
 	// Bodies.mu guards these.
-	granted   chan struct{}
-	size      int
-	dueAt     time.Time
-	isStalled bool
-	holdsBack holdBack
+	granted chan struct{}
+	size    int
+	dueAt   time.Time
 }
 
-// holdBack says until when a stalled response holds back the others for its Sink, and for its Host.
-type holdBack struct{ sinkUntil, hostUntil time.Time }
-
 // AwaitRoom is called before a request. If the last response was large, it waits like Acquire for the turn of another
-// such response. That turn ends unless the response arrives within maxRequestWait.
+// such response. That turn ends unless the response arrives within MaxRequestWait.
 func (r *Reservation) AwaitRoom(ctx context.Context, onWait func(reason error)) error {
 	if r.lastSize == 0 {
 		return nil
@@ -90,7 +79,7 @@ func (r *Reservation) AwaitRoom(ctx context.Context, onWait func(reason error)) 
 	if err := r.Acquire(ctx, r.lastSize, onWait); err != nil {
 		return err
 	}
-	r.lastSize, r.stopExpiry = 0, times.CallAfter(maxRequestWait, r.leave)
+	r.lastSize, r.stopExpiry = 0, times.CallAfter(MaxRequestWait, r.leave)
 	return nil
 }
 
@@ -140,45 +129,13 @@ func (r *Reservation) cancelExpiry() {
 	}
 }
 
-// AwaitSink calls wait, which waits for the sink.
+// AwaitSink calls wait, which waits for the sink. If that takes long, the turn passes on.
 func (r *Reservation) AwaitSink(wait func() error) error {
-	if !r.inUse {
-		return wait()
+	if r.inUse {
+		defer func(began time.Time) { r.waited += time.Since(began) }(time.Now())
+		defer times.CallAfter(min(maxWait, maxPatience-r.waited), r.leave)()
 	}
-	began, stop := time.Now(), times.CallAfter(min(maxWait, maxPatience-r.waited), r.markStalled)
-	defer func() {
-		stop()
-		r.waited += time.Since(began)
-		r.Bodies.update(func() { r.isStalled, r.holdsBack = false, holdBack{} })
-	}()
 	return wait()
-}
-
-// markStalled passes the turn of r on, and holds back the responses for its sink or host if too many are stalled.
-func (r *Reservation) markStalled() {
-	b := r.Bodies
-	b.update(func() {
-		r.isStalled = true
-		ofSink := b.sumSizes(func(h *Reservation) bool { return h.isStalled && h.Sink == r.Sink })
-		r.holdsBack.sinkUntil = b.scheduleAdmission(int64(ofSink) - bodyBudget)
-		if r.Spare > 0 {
-			ofHost := b.sumSizes(func(h *Reservation) bool { return h.isStalled && h.Host == r.Host })
-			r.holdsBack.hostUntil = b.scheduleAdmission(int64(ofHost) - max(r.Spare, bodyBudget))
-		}
-	})
-}
-
-// scheduleAdmission returns until when stalled responses that exceed their limit by excess bytes hold others back, or
-// zero, and admits those then.
-func (b *Bodies) scheduleAdmission(excess int64) time.Time {
-	const maxDoublings = 16
-	if excess <= 0 {
-		return time.Time{}
-	}
-	d := maxPatience << min(1+excess/bodyBudget, maxDoublings)
-	until := time.Now().Add(d)
-	time.AfterFunc(d, func() { b.update(func() {}) })
-	return until
 }
 
 // Release says that the response is no longer in memory. It may be called at any time.
@@ -198,24 +155,17 @@ func (r *Reservation) leave() {
 	})
 }
 
-// update calls change with b.mu held, and then admits the waiters that are not held back, until one does not fit.
+// update calls change with b.mu held, and then admits waiters until one does not fit.
 func (b *Bodies) update(change func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	change()
-	now := time.Now()
-	isFree := func(r *Reservation) bool {
-		return !slices.ContainsFunc(b.holders, func(h *Reservation) bool {
-			return now.Before(h.holdsBack.sinkUntil) && h.Sink == r.Sink || now.Before(h.holdsBack.hostUntil) && h.Host == r.Host
-		})
-	}
-	for {
-		i := slices.IndexFunc(b.waiters, isFree)
-		if active := b.sumSizes(isActive); i < 0 || active > 0 && active+b.waiters[i].size > b.budget() {
+	for len(b.waiters) > 0 {
+		r := b.waiters[0]
+		if active := b.sumSizes(); active > 0 && active+r.size > b.budget() {
 			return
 		}
-		r := b.waiters[i]
-		b.holders, b.waiters = append(b.holders, r), slices.Delete(b.waiters, i, i+1)
+		b.holders, b.waiters = append(b.holders, r), slices.Delete(b.waiters, 0, 1)
 		close(r.granted)
 		select {
 		case b.admitted <- struct{}{}:
@@ -231,14 +181,10 @@ func (b *Bodies) budget() int {
 	return b.measureBudget()
 }
 
-func isActive(r *Reservation) bool { return !r.isStalled }
-
-// sumSizes returns the size of the holders that match. No single response exceeds the budget. The caller holds b.mu.
-func (b *Bodies) sumSizes(matches func(*Reservation) bool) (sum int) {
+// sumSizes returns the size of the holders. No single response exceeds the budget. The caller holds b.mu.
+func (b *Bodies) sumSizes() (sum int) {
 	for _, r := range b.holders {
-		if matches(r) {
-			sum += min(r.size, b.budget())
-		}
+		sum += min(r.size, b.budget())
 	}
 	return sum
 }
@@ -247,5 +193,5 @@ func (b *Bodies) sumSizes(matches func(*Reservation) bool) (sum int) {
 func (b *Bodies) isInUse() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.sumSizes(isActive) > 0
+	return b.sumSizes() > 0
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"runtime"
+	"slices"
 	"sync"
 	"testing"
 	"testing/iotest"
@@ -18,16 +19,14 @@ import (
 // turns records when responses of 10 MiB are admitted, in virtual time.
 type turns struct {
 	bodies Bodies
-	spare  int64
 	polls  sync.WaitGroup
 	got    []*string
 }
 
-// start adds a response that takes work to handle, and then waits for its sink in the given steps. The sink's first
-// letter is its host.
-func (p *turns) start(ctx context.Context, sink string, work time.Duration, waits ...time.Duration) {
+// start adds a response that takes work to handle, and then waits for its sink in the given steps.
+func (p *turns) start(ctx context.Context, work time.Duration, waits ...time.Duration) {
 	result, began := new(string), time.Now()
-	r := &Reservation{Bodies: &p.bodies, Sink: sink, Host: sink[:1], Spare: p.spare}
+	r := &Reservation{Bodies: &p.bodies}
 	p.got = append(p.got, result)
 	p.polls.Go(func() {
 		err := r.Acquire(ctx, 10<<20, func(error) {})
@@ -63,34 +62,31 @@ func TestLargeBodiesTakeTurns(t *testing.T) {
 		stopped, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		for _, ctx := range []context.Context{t.Context(), stopped, t.Context(), t.Context()} {
-			p.start(ctx, "a", 40*time.Second)
+			p.start(ctx, 40*time.Second)
 		}
 		p.expect(t, "0s", "1s (stopped)", "40s", "1m20s")
 	})
 }
 
-// A blocked sink gets further responses ever more rarely, and delays other sinks only briefly.
-func TestStalledBodiesHoldBackOnlyTheirSink(t *testing.T) {
+// A response that waits for its sink delays the others for a second, or for five if it waits often.
+func TestWaitForTheSinkPassesTheTurnOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p turns
-		for range 5 {
-			p.start(t.Context(), "blocked", 0, time.Hour)
-		}
-		p.start(t.Context(), "healthy", time.Second)
-		p.expect(t, "0s", "1s", "12s", "33s", "1m14s", "2s")
+		p.start(t.Context(), 0, time.Hour)
+		p.start(t.Context(), 0, slices.Repeat([]time.Duration{maxWait / 2}, 100)...)
+		p.start(t.Context(), 0)
+		p.expect(t, "0s", "1s", "6s")
 	})
 }
 
-// Blocked sinks at one host hold each other back once they have used up the spare memory, and no other host.
-func TestStalledBodiesHoldBackTheirHost(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := turns{spare: 25 << 20}
-		for i := range 5 {
-			p.start(t.Context(), fmt.Sprint("b/", i), 0, time.Hour)
+// awaitTurn returns a callback for Spool that has room for anything.
+func awaitTurn(ctx context.Context, r *Reservation, size int) func(int, bool) error {
+	return func(_ int, needsTurn bool) error {
+		if !needsTurn {
+			return nil
 		}
-		p.start(t.Context(), "healthy", time.Second)
-		p.expect(t, "0s", "1s", "2s", "13s", "34s", "3s")
-	})
+		return r.Acquire(ctx, size, func(error) {})
+	}
 }
 
 // Downloads without a turn go on until they have used up the spare memory, and all arrive whole.
@@ -105,11 +101,11 @@ func TestSpoolWaitsBeyondTheSpareMemory(t *testing.T) {
 			polls.Go(func() {
 				r := &Reservation{Bodies: &bodies, Spare: spare}
 				defer r.Release()
-				awaitTurn := func() error { return r.Acquire(t.Context(), size, func(error) {}) }
-				if _, length, err := r.Spool(t.Context(), io.LimitReader(rand.Reader, size), size, awaitTurn); length != size || err != nil {
+				await := awaitTurn(t.Context(), r, size)
+				if _, length, err := r.Spool(t.Context(), io.LimitReader(rand.Reader, size), size, await); length != size || err != nil {
 					t.Errorf("want %d bytes, got %d and %v", size, length, err)
 				}
-				_ = awaitTurn()
+				_ = await(size, true)
 			})
 			synctest.Wait()
 		}
@@ -132,8 +128,7 @@ func TestPausedDownloadIsRankedByItsLength(t *testing.T) {
 		_ = holder.Acquire(t.Context(), bodyBudget, func(error) {})
 		paused := &Reservation{Bodies: &bodies, Spare: 1}
 		go func() {
-			awaitTurn := func() error { return paused.Acquire(t.Context(), maxSize, func(error) {}) }
-			_, _, _ = paused.Spool(t.Context(), io.LimitReader(rand.Reader, size), maxSize, awaitTurn)
+			_, _, _ = paused.Spool(t.Context(), io.LimitReader(rand.Reader, size), maxSize, awaitTurn(t.Context(), paused, maxSize))
 		}()
 		synctest.Wait()
 		go func() { _ = later.Acquire(t.Context(), size, func(error) {}) }()
@@ -153,11 +148,11 @@ func TestKnownLargeResponseWaitsBeforeItsRequest(t *testing.T) {
 		r, began := &Reservation{Bodies: &p.bodies}, time.Now()
 		_ = r.Acquire(t.Context(), 10<<20, func(error) {})
 		r.Release()
-		p.start(t.Context(), "a", time.Minute)
+		p.start(t.Context(), time.Minute)
 		if err := r.AwaitRoom(t.Context(), func(error) {}); err != nil || time.Since(began) != time.Minute {
 			t.Errorf("want room after a minute, got %v after %s", err, time.Since(began))
 		}
-		p.start(t.Context(), "a", 0)
+		p.start(t.Context(), 0)
 		p.expect(t, "0s", "100ms")
 	})
 }
@@ -178,7 +173,7 @@ func TestSpoolWithoutATurn(t *testing.T) {
 	}
 	before := measureHeap()
 	from := io.MultiReader(bytes.NewReader(body), iotest.ErrReader(io.ErrUnexpectedEOF))
-	spooled, length, err := (&Reservation{Bodies: &bodies}).Spool(t.Context(), from, len(body), nil)
+	spooled, length, err := (&Reservation{Bodies: &bodies}).Spool(t.Context(), from, len(body), func(int, bool) error { return nil })
 	if used := measureHeap() - before; used > len(body)/2 {
 		t.Errorf("want less than half of %d bytes in memory, got %d", len(body), used)
 	}

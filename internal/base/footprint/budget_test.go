@@ -24,7 +24,7 @@ func TestBudgetBorrowsUnusedMemory(t *testing.T) {
 }
 
 func TestPartsLeaveRoomForConnectionsAndGarbage(t *testing.T) {
-	sum := 2.0/bufferDivisor + 2.0/responseDivisor + 2.0/requestDivisor + 1.0/eventCacheDivisor + 1.0/parsingDivisor
+	sum := 3.0/bufferDivisor + 2.0/requestDivisor + 1.0/eventCacheDivisor + 1.0/parsingDivisor
 	if sum*100 > ceilingPercent {
 		t.Errorf("want the parts to take at most %d%%, got %.1f%%", ceilingPercent, sum*100)
 	}

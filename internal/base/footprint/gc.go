@@ -1,6 +1,6 @@
 // Package footprint has drm's whole policy for memory: how much the process has (limit.go), how that is divided
-// (parts.go), the GC percentage of each kind of process, returning memory to the operating system, and keeping goroutine
-// stacks small.
+// (parts.go), what each feed may hold (holding.go, socket.go), the GC percentage of each kind of process, returning memory
+// to the operating system, and keeping goroutine stacks small.
 package footprint
 
 import (

@@ -26,14 +26,21 @@ type account struct {
 	start      func() // begins the updates, once
 	memory     atomic.Int64
 	buffers    Budget
+	isCrowded  atomic.Bool  // the sockets have their part
+	unread     atomic.Int64 // the bytes in the sockets of feeds that wait
 
 	mu     sync.Mutex
 	system int64 // the last result of readSystem
+	limit  int64 // the lower of that and GOMEMLIMIT
 	// runtimeLimit is GOMEMLIMIT once SetRuntimeLimit has taken the runtime's limit over, and until then 0.
 	runtimeLimit int64
 	others       int64 // the live data outside the buffers
+	buffered     int64 // the rest of it, which is less than their charge if their sinks have made no copies
 	sockets      int64 // the sum of Socket.capacity
 	blocked      int64 // the part of it that belongs to feeds with a blocked sink
+	grown        int64 // the part of it that is above their initial capacities
+	windows      int64 // see CountWindow
+	knownUnread  int64 // unread at the last update
 }
 
 var process = newAccount(readSystemLimit)
@@ -95,11 +102,16 @@ func (a *account) update(change func()) {
 	}
 	limit, before := min(runtimeLimit, a.system), a.buffers.total()
 	memory := max(limit-a.blocked, limit/2)
+	a.limit, a.knownUnread = limit, a.unread.Load()
 	a.memory.Store(memory)
+	a.isCrowded.Store(a.sockets > limit/socketDivisor)
 	a.buffers.lendUpTo(memory/100*ceiling-a.others, before)
+	a.buffers.margin.Store((memory-max(limit-a.sockets, limit/2))/100*ceiling + a.windows)
 	if a.runtimeLimit > 0 {
-		// Garbage makes way for the sockets, but the collector keeps what it needs. Buffers are cheap to collect.
-		debug.SetMemoryLimit(min(max(limit-a.sockets, limit/2, 2*a.others+a.buffers.Used()/4*5), limit))
+		// Garbage makes way for the sockets' capacity, but the collector keeps what it needs until they really fill.
+		// Buffers are cheap to collect.
+		most := min(limit, max(a.system-a.knownUnread, (a.others+a.buffered)/4*5))
+		debug.SetMemoryLimit(min(max(limit-a.sockets, limit/2, 2*a.others+a.buffered/4*5), most))
 	}
 }
 
@@ -112,8 +124,9 @@ func (a *account) followCollections() {
 	afterCollection(func() {
 		samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
 		metrics.Read(samples)
-		used := max(before, a.buffers.Used()) // on a busy node this runs late, and buffers may have been delivered since
-		a.update(func() { a.others = max(int64(samples[0].Value.Uint64()+samples[1].Value.Uint64())-used, 0) })
+		live := int64(samples[0].Value.Uint64() + samples[1].Value.Uint64())
+		buffered := min(max(before, a.buffers.Used()), live) // on a busy node this runs late, and buffers may have been delivered since
+		a.update(func() { a.others, a.buffered = live-buffered, buffered })
 		a.followCollections()
 	})
 }

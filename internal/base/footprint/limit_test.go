@@ -42,8 +42,9 @@ func TestMemoryIsWhatTheSocketsLeaveOfTheLowerLimit(t *testing.T) {
 		"more data than can fit":    {9000, 300, 0, 900, 200, 400},
 	} {
 		a := newTestAccount(t, new(int64(400*mib)), c.runtime*mib)
-		a.buffers.RecordUse(0, c.used*mib)
-		a.update(func() { a.runtimeLimit, a.others, a.sockets = c.runtime*mib, c.others*mib, c.sockets*mib })
+		a.update(func() {
+			a.runtimeLimit, a.others, a.buffered, a.sockets = c.runtime*mib, c.others*mib, c.used*mib, c.sockets*mib
+		})
 		if memory, runtime := a.memory.Load()/mib, debug.SetMemoryLimit(-1)/mib; memory != min(c.runtime, 400) || runtime != c.wantRuntime {
 			t.Errorf("%s: want only garbage to make way while the sinks work, got %d MiB, and %d for the runtime", name, memory, runtime)
 		}
@@ -54,12 +55,38 @@ func TestMemoryIsWhatTheSocketsLeaveOfTheLowerLimit(t *testing.T) {
 	}
 }
 
+// With 150 MiB of live data, the collector would like 300 of the 400, and needs 187.
+func TestCollectorMakesWayForUnreadData(t *testing.T) {
+	for unread, want := range map[int64]int64{0: 300, 150: 250, 900: 187} {
+		a := newTestAccount(t, new(int64(400*mib)), math.MaxInt64)
+		a.unread.Store(unread * mib)
+		a.update(func() { a.runtimeLimit, a.others, a.sockets = math.MaxInt64, 150*mib, 900*mib })
+		if got := debug.SetMemoryLimit(-1) / mib; got != want {
+			t.Errorf("beside %d MiB of unread data: want %d for the runtime, got %d", unread, want, got)
+		}
+	}
+}
+
 func TestWorkingSinksKeepTheirRoomWhenTheMemoryShrinks(t *testing.T) {
 	a := newTestAccount(t, new(int64(800*mib)), 800*mib)
 	a.buffers.RecordUse(0, 400*mib)
 	a.update(func() { a.blocked = 400 * mib })
 	if got := a.buffers.FindFree() / mib; got != 40 || a.buffers.Covers(11*mib) {
 		t.Errorf("want the 40 MiB that were free, as a reserve, got %d and a size of %d", got, a.buffers.Size()/mib)
+	}
+}
+
+// Of 800 MiB, the budget has 340, and its reserve 100.
+func TestFirstMessagesLeaveRoomForTheConnections(t *testing.T) {
+	for name, c := range map[string]struct{ sockets, windows, want int64 }{
+		"no connections": {0, 0, 340}, "sockets": {200, 0, 230}, "HTTP/2": {0, 100, 240}, "more than can fit": {900, 900, 100},
+	} {
+		a := newTestAccount(t, new(int64(800*mib)), 800*mib)
+		a.update(func() { a.sockets, a.windows = c.sockets*mib, c.windows*mib })
+		a.buffers.users.Store(100)
+		if h := (Holding{Budget: &a.buffers}); !h.FitsFirst((c.want-1)*mib) || h.FitsFirst((c.want+1)*mib) || !a.buffers.Covers(339*mib) {
+			t.Errorf("%s: want %d MiB for first messages, and the whole budget for queues, got a margin of %d", name, c.want, a.buffers.margin.Load()/mib)
+		}
 	}
 }
 

@@ -3,14 +3,19 @@ package footprint
 // The parts of a process's memory (limit.go), as divisors of it. A part with a reserve has as much again; see Budget.
 // Together they take 53%, which leaves 47% for connections and garbage.
 const (
-	bufferDivisor     = 8  // 25% with the reserve: the buffers of feeds, and the events that webhooks read ahead
-	responseDivisor   = 16 // 12.5%: large responses that wait for a turn, and as much again for those that wait for a host
+	// 25% with the reserve, and 12.5% for the overdraft: all that feeds hold for their sinks, which includes the next part,
+	// and the events that webhooks read ahead.
+	bufferDivisor     = 8
+	responseDivisor   = 16 // large responses that wait for a turn
 	requestDivisor    = 32 // 6.25% with the reserve: the requests of webhooks
 	eventCacheDivisor = 16 // 6.25%
 	parsingDivisor    = 32 // 3.125%: large messages, while they are parsed
 
 	// Of the 47%, the idle connections of polls get 3.125%. One with TLS takes up to idleConnSize.
 	idleConnDivisor, idleConnSize = 32, 64 << 10
+
+	// The sockets of feeds come off the memory itself; see account. Socket limits them in steps of 12.5%.
+	socketDivisor = 8
 
 	// The buffers also get what nothing else uses, until live data takes this much. Above it, collections would follow
 	// each other without a pause. With 460 MiB and 20 MiB of other data, they get 233 MiB with the reserve, not 115.

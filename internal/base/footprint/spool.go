@@ -17,10 +17,10 @@ const chunkSize = 256 << 10
 // Spool reads a large response to its end or first error. It returns a reader of what has arrived, and the length of
 // that. maxSize is the most that can arrive. r may be nil.
 //
-// Whatever arrives while r has no turn is kept compressed, which makes a typical list several times smaller. Only if
-// such responses take more than r.Spare does Spool call awaitTurn, which must call Acquire, before it reads on.
+// Whatever arrives while r has no turn is kept compressed, which makes a typical list several times smaller. await gets the
+// length after each next chunk. With needsTurn, such responses take more than r.Spare, and await must call Acquire.
 func (r *Reservation) Spool(ctx context.Context, from io.Reader, maxSize int,
-	awaitTurn func() error,
+	await func(length int, needsTurn bool) error,
 ) (spooled io.Reader, length int, err error) {
 	if r != nil && r.requestTurn(maxSize) {
 		r.stopExpiry = times.CallAfter(maxWait, r.leave)
@@ -28,18 +28,13 @@ func (r *Reservation) Spool(ctx context.Context, from io.Reader, maxSize int,
 		r.Release()
 	}
 	var chunks []io.Reader
-	var kept int64
-	buffer := bytes.NewBuffer(make([]byte, 0, chunkSize+bytes.MinRead))
+	kept, buffer := int64(0), new(bytes.Buffer)
 	for n := int64(chunkSize); n == chunkSize && err == nil; length += int(n) {
-		if r.mustAwaitTurn() {
-			r.pausedAt = max(length, 1)
-			err = awaitTurn()
-			if r.pausedAt = 0; err != nil {
-				break
-			}
-			r.stopExpiry = times.CallAfter(maxPatience, r.leave)
+		if err = r.awaitChunk(length, maxSize, await); err != nil {
+			break
 		}
 		buffer.Reset()
+		buffer.Grow(chunkSize + bytes.MinRead)
 		if n, err = buffer.ReadFrom(io.LimitReader(from, chunkSize)); r == nil || r.hasTurn() {
 			chunks, kept = append(chunks, bytes.NewReader(bytes.Clone(buffer.Bytes()))), kept+n
 			continue
@@ -53,9 +48,14 @@ func (r *Reservation) Spool(ctx context.Context, from io.Reader, maxSize int,
 	return io.MultiReader(chunks...), length, err
 }
 
-// mustAwaitTurn reports whether r has neither a turn nor spare memory. r may be nil.
-func (r *Reservation) mustAwaitTurn() bool {
-	return r != nil && r.Spare > 0 && r.Bodies.spooled.Load() > r.Spare && !r.hasTurn()
+// awaitChunk calls the await of Spool. r may be nil.
+func (r *Reservation) awaitChunk(length, maxSize int, await func(int, bool) error) error {
+	if r == nil || r.Spare == 0 || r.Bodies.spooled.Load() <= r.Spare || r.hasTurn() {
+		return await(min(length+chunkSize, maxSize), false)
+	}
+	r.pausedAt = max(length, 1)
+	defer func() { r.pausedAt, r.stopExpiry = 0, times.CallAfter(maxPatience, r.leave) }()
+	return await(min(length+chunkSize, maxSize), true)
 }
 
 func (r *Reservation) setSpooled(size int64) {

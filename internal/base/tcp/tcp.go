@@ -1,4 +1,5 @@
-// Package tcp asks the kernel about a connection. That shows its end to a reader who has not yet read up to it.
+// Package tcp asks the kernel about a connection. That shows its end to a reader who has not yet read up to it, and the
+// memory that its unread data may take.
 package tcp
 
 import "net"

@@ -8,4 +8,13 @@ import "net"
 func IsEstablished(*net.TCPConn) bool { return true }
 
 // MeasureCapacity returns 0 on this system.
-func MeasureCapacity(*net.TCPConn) int64 { return 0 }
+func MeasureCapacity(*net.TCPConn) int32 { return 0 }
+
+// CountUnread returns 0 on this system.
+func CountUnread(*net.TCPConn) int32 { return 0 }
+
+// FixCapacity does nothing on this system.
+func FixCapacity(*net.TCPConn, bool) {}
+
+// DoubleCapacity does nothing on this system.
+func DoubleCapacity(*net.TCPConn) {}

@@ -39,6 +39,7 @@ type Response struct {
 	Body   io.ReadCloser // not decompressed; fails when the context of Fetch ends; must be closed
 	URL    *url.URL      // the final URL, after redirects
 	Conn   net.Conn      // on which it has arrived, only to be inspected; nil for a sample
+	Window int64         // with HTTP/2, the bytes of Body that may arrive in memory while it is not read; otherwise 0
 	Bare   bool          // the request was sent without the target's headers and credentials
 }
 
@@ -206,7 +207,15 @@ func (c *Client) fetchOnce(ctx context.Context, ch *chain, to *url.URL, trusted 
 		return nil, c.newError(to.String(), errors.New("unexpected response 101 Switching Protocols"), true)
 	}
 	body := &cancelingBody{ReadCloser: resp.Body, exchange: last}
-	return &Response{Status: resp.StatusCode, Header: resp.Header, Body: body, URL: to, Conn: last.snapshot().conn, Bare: !trusted}, nil
+	result := &Response{Status: resp.StatusCode, Header: resp.Header, Body: body, URL: to, Conn: last.snapshot().conn, Bare: !trusted}
+	switch {
+	case resp.ProtoMajor != 2:
+	case r.Finite:
+		result.Window = fetchWindow
+	default:
+		result.Window = streamWindow
+	}
+	return result, nil
 }
 
 // cancelingBody is a response body whose Close also cancels the request.

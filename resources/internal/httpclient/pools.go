@@ -80,6 +80,8 @@ const (
 	// allows 2.5 MiB/s at a round trip of 100 ms. The window of the connection stays at 1 GiB, so that blocked streams
 	// stall the others only if 4,096 of them share a connection. Servers usually allow 100 to 250.
 	streamWindow = 256 << 10
+	// fetchWindow is that default, which the responses of polls have.
+	fetchWindow = 4 << 20
 )
 
 // connSettings determines how connections are made. Clients with equal settings share a pool.

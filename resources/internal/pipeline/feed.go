@@ -71,10 +71,11 @@ type Feed struct {
 	status status
 	pacer  limit.Pacer
 
-	deliveryCtx context.Context             // see DeliveryContext
-	isOpen      atomic.Pointer[func() bool] // see WatchConnection; nil until then
-	socket      footprint.Socket            // see WatchSocket
-	sinkFails   atomic.Bool                 // the sink is blocked, and not merely slow
+	deliveryCtx context.Context                 // see DeliveryContext
+	isOpen      atomic.Pointer[func() bool]     // see WatchConnection; nil until then
+	socket      footprint.Socket                // see WatchSocket
+	response    atomic.Pointer[watchedResponse] // see WatchResponse; usually nil
+	sinkFails   atomic.Bool                     // the sink is blocked, and not merely slow
 
 	replays, hasPosition       atomic.Bool
 	discarded                  atomic.Int32
@@ -221,9 +222,6 @@ func (f *Feed) ShareWrite() { f.buffer.ShareWrite() }
 // Linger waits up to sink.batch.linger after a batch of n messages, so that the next batch can accumulate at the
 // source.
 func (f *Feed) Linger(n int) { f.buffer.Sink.Linger(f.ctx, n, nil) }
-
-// LastBlocked returns the last time that Push had to wait for room, or the zero time.
-func (f *Feed) LastBlocked() time.Time { return f.buffer.Waited() }
 
 // Position returns the position of the last queued message or gap.
 func (f *Feed) Position() uint64 { return f.queued.Load() }

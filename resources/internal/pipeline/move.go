@@ -1,28 +1,14 @@
 package pipeline
 
 import (
-	"crypto/tls"
-	"net"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/stall"
-	"github.com/drm-cluster/drm/internal/base/tcp"
 )
 
 // WatchConnection names the connection from which the feed now reads. isOpen must not block. It should also know of an
 // end that the reader has not reached, because that may be waiting for the sink.
 func (f *Feed) WatchConnection(isOpen func() bool) { f.isOpen.Store(&isOpen) }
-
-// WatchSocket is WatchConnection for a connection whose unread data counts against the node's memory.
-func (f *Feed) WatchSocket(conn net.Conn) {
-	socket := tcp.Unwrap(conn) // a wrapper would be kept alive
-	f.WatchConnection(func() bool { return socket == nil || tcp.IsEstablished(socket) })
-	if secure, ok := conn.(*tls.Conn); ok && secure.ConnectionState().NegotiatedProtocol == "h2" {
-		f.socket.Set(nil) // streams share it, and it is always read
-	} else {
-		f.socket.Set(socket)
-	}
-}
 
 // DescribeBacklog returns the facts by which the buffer judges an optional move.
 func (o *owner) DescribeBacklog() stall.Backlog {

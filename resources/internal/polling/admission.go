@@ -9,7 +9,6 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/metrics"
 	"github.com/drm-cluster/drm/resources/internal/fence"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
@@ -25,10 +24,8 @@ const maxContinuousInterval = time.Second
 // It sets x.releaseHost. The caller must call run, and disconnect when the request has ended. The error is a
 // *pipeline.Failure, or the cause of ctx.
 func (x *exchange) admit(ctx context.Context) (disconnect func(), err error) {
-	if x.stream.Memory != nil {
-		if err := x.stream.Memory.AwaitRoom(ctx, x.showWait); err != nil {
-			return nil, err
-		}
+	if err := x.awaitMemory(ctx); err != nil {
+		return nil, err
 	}
 	isContinuous := !x.isStreaming() && time.Duration(x.spec.Interval) <= maxContinuousInterval
 	disconnect, f := x.connector.Admit(ctx, pipeline.Attempt{
@@ -44,10 +41,6 @@ func (x *exchange) admit(ctx context.Context) (disconnect func(), err error) {
 	}
 	x.result = metrics.PollFailed
 	return nil, x.countFailure(0, f)
-}
-
-func (x *exchange) showWait(reason error) {
-	x.connector.Reporter.ShowTrying(control.StateWaiting, reason)
 }
 
 // prepare is pipeline.Attempt.Prepare. It waits for host_limit, and logs in if the request needs a token. The limit

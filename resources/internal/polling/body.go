@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/footprint"
-	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/resources/internal/httpclient"
 	"github.com/drm-cluster/drm/resources/internal/stream"
@@ -80,29 +79,29 @@ func (d *decompressor) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// maxHostWait is how long a response that waits for memory keeps its slot of host_limit. That keeps the first polls of
-// a host, whose size is unknown, from being fetched faster than they are handled.
-const maxHostWait = 5 * time.Second
-
 // readBody reads the decompressed body, and fails as soon as it exceeds max_body: a few kilobytes of compressed zeros
-// can expand to gigabytes. A large body then waits for x.stream.Memory, while the timeout stands still.
+// can expand to gigabytes. The body may have to wait for memory (memory.go).
 func (x *exchange) readBody(ctx context.Context, header http.Header) ([]byte, error) {
 	maxBody := int(x.spec.MaxBody)
 	limited := io.LimitReader(x.body, int64(maxBody)+1)
-	length, _ := strconv.Atoi(header.Get("Content-Length"))
-	if length < footprint.LargeBody || header.Get("Content-Encoding") != "" {
+	known, _ := strconv.Atoi(header.Get("Content-Length"))
+	known = min(known, maxBody)
+	most := known
+	if known < footprint.LargeBody || header.Get("Content-Encoding") != "" {
 		start, err := io.ReadAll(io.LimitReader(limited, footprint.LargeBody))
 		if err != nil || len(start) < footprint.LargeBody {
-			return start, cmp.Or(err, x.spec.checkBodySize(len(start)))
+			if err = cmp.Or(err, x.spec.checkBodySize(len(start))); err == nil {
+				_ = x.awaitRoom(ctx, len(start), len(start)) // after a stop it is queued anyway; see outlastsStop
+			}
+			return start, err
 		}
-		limited, length = io.MultiReader(bytes.NewReader(start), limited), maxBody
+		limited, known, most = io.MultiReader(bytes.NewReader(start), limited), 0, maxBody
 	}
-	most := min(length, maxBody)
-	spooled, length, err := x.stream.Memory.Spool(ctx, limited, most, func() error { return x.awaitTurn(ctx, most, false) })
+	spooled, length, err := x.stream.Memory.Spool(ctx, limited, most, x.awaitDownload(ctx, known, most))
 	if err := cmp.Or(err, x.spec.checkBodySize(length)); err != nil {
 		return nil, err
 	}
-	if x.stream.Memory != nil {
+	if x.stream.Feed.Hold(length); x.stream.Memory != nil {
 		if err := x.awaitTurn(ctx, length, x.outlastsStop()); err != nil {
 			return nil, err
 		}
@@ -110,23 +109,6 @@ func (x *exchange) readBody(ctx context.Context, header http.Header) ([]byte, er
 	body := make([]byte, length)
 	_, err = io.ReadFull(spooled, body)
 	return body, err
-}
-
-// awaitTurn waits for memory, while the timeout of ctx stands still. With outlastsStop, it waits until Claim.Held
-// ends.
-func (x *exchange) awaitTurn(ctx context.Context, size int, outlastsStop bool) error {
-	defer limit.Pause(ctx)()
-	defer time.AfterFunc(maxHostWait, x.releaseHost).Stop()
-	if outlastsStop {
-		ctx = x.claim.Held
-	}
-	return x.stream.Memory.Acquire(ctx, size, x.showWait)
-}
-
-// outlastsStop reports whether a complete response is kept until Claim.Held ends, although the run has stopped. That of
-// a feed is, because its server may not hand the same data out again.
-func (x *exchange) outlastsStop() bool {
-	return x.stream.Memory != nil && x.Events != nil && !x.resp.Streamed
 }
 
 func (s *Spec) checkBodySize(length int) error {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strconv"
 	"time"
@@ -26,11 +25,14 @@ import (
 type exchange struct {
 	*Loop
 	Request
-	server      string // the host:port of the URL
-	releaseHost func() // releases the host_limit slot; idempotent
+	server      string          // the host:port of the URL
+	releaseHost func()          // releases the host_limit slot; idempotent
+	open        context.Context // ends if the response is closed for lack of memory; nil until watchResponse
+	stopExpiry  func()          // see awaitMemory; may be nil
+	granted     int             // the size that awaitRoom has last asked for
 
 	resp     *Response
-	conn     net.Conn  // on which the response has arrived
+	raw      *httpclient.Response
 	result   string    // the label under which the request is counted
 	body     io.Reader // decompressed
 	cleanups []func()  // called after the request is canceled
@@ -72,8 +74,8 @@ func (x *exchange) run(ctx context.Context) error {
 	if x.stream.Memory != nil {
 		x.stream.Memory.Release() // a probe may have acquired it
 	}
-	if x.stream.Feed != nil {
-		x.stream.Feed.WatchSocket(x.conn)
+	if x.stream.Feed.Hold(0); x.stream.Feed != nil && x.open == nil { // a probe may have had to wait
+		x.cleanups = append(x.cleanups, x.stream.Feed.WatchResponse(x.raw, func(error) {})) // it reconnects once it has room
 	}
 	x.env.Meter.Connect(x.claim.Key.Kind, metrics.ConnectOK)
 	defer limit.FindProcessor(ctx).Continue(ctx)
@@ -115,7 +117,7 @@ func (x *exchange) doRequest(ctx context.Context) error {
 		URL: resp.URL, Status: resp.Status, Header: resp.Header, Validators: parseValidators(resp.Header),
 		RetryAfter: x.spec.requestedDelay(resp.Header, resp.Status, time.Now()),
 	}
-	x.result, x.conn = metrics.PollResult(resp.Status), resp.Conn
+	x.result, x.raw = metrics.PollResult(resp.Status), resp
 	switch notModified := resp.Status == http.StatusNotModified; {
 	case notModified && x.Validators != Validators{}:
 		x.resp.Unchanged = true
@@ -186,6 +188,7 @@ func (x *exchange) fetch(ctx context.Context) (*httpclient.Response, error) {
 
 // openBody detects whether a successful response is a stream, and reads the body if it is not.
 func (x *exchange) openBody(ctx context.Context, resp *httpclient.Response) (err error) {
+	x.keepMemory()
 	x.body, err = decompressBody(resp)
 	if err != nil {
 		return err
@@ -197,16 +200,17 @@ func (x *exchange) openBody(ctx context.Context, resp *httpclient.Response) (err
 		}
 		if probe {
 			x.releaseHost()
-			body, stop := x.stream.Probe(ctx, x.body, x.spec.streamLimits(), func() error {
-				return x.awaitTurn(ctx, int(x.spec.MaxBody), false)
-			})
+			body, stop := x.stream.Probe(ctx, x.body, x.spec.streamLimits(), x.awaitDownload(ctx, 0, int(x.spec.MaxBody)))
 			x.body, x.cleanups = body, append(x.cleanups, stop)
 		}
 		x.resp.Streamed = x.isStreaming()
 	}
 	if !x.resp.Streamed {
 		x.resp.Body, err = x.readBody(ctx, resp.Header)
-		x.stream.Finite = err == nil
+		if x.stream.Finite = err == nil; err == nil {
+			x.lastSize = max(len(x.resp.Body), 1)
+		}
+		x.stream.Feed.Hold(len(x.resp.Body))
 	}
 	return err
 }

@@ -43,6 +43,7 @@ type Loop struct {
 	hasReported bool               // a condition has been reported since the initial one
 	connector   pipeline.Connector // admits each request, and decides when a stream is reconnected
 	stream      *stream.Stream
+	lastSize    int  // of the last body, at least 1; 0 before the first
 	timedOut    bool // the last request has done so
 	hasReadBody bool // the last request has had a whole response, so the next one is not expected to open a stream
 }

@@ -15,7 +15,7 @@
 //   - A delay that the server requests with Retry-After, X-RateLimit-Reset or X-Poll-Interval is honored, up to
 //     retry_after_max. A failing server is polled with exponential backoff.
 //   - A body never has more than max_body, even after decompression. Large bodies of the built-in kinds take turns
-//     (footprint.Bodies), and none is discarded for lack of memory.
+//     (footprint.Bodies), and a feed's poll waits for memory before its request (memory.go).
 //   - If polls cannot keep up with the interval, the status reports that and names the setting to change.
 //   - Errors contain no secret and no query of a URL.
 package polling

@@ -76,6 +76,7 @@ type Request struct {
 // cause of ctx. If the failure is a rejected response, Fetch also returns that response.
 func (l *Loop) Fetch(ctx context.Context, req Request) (*Response, error) {
 	x := &exchange{Loop: l, Request: req, server: httpx.HostOf(req.URL), releaseHost: func() {}}
+	defer x.keepMemory()
 	disconnect, err := x.admit(ctx)
 	if err == nil {
 		defer disconnect()

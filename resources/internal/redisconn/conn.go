@@ -2,6 +2,7 @@ package redisconn
 
 import (
 	"context"
+	"net"
 	"time"
 
 	"github.com/gomodule/redigo/redis"
@@ -32,6 +33,13 @@ func (c *Conn) Close() error {
 
 // SetLimits sets the size limits for replies that start after the call.
 func (c *Conn) SetLimits(l Limits) { c.wire.limits.Store(&l) }
+
+// AskForRoom makes each reply beyond SmallReply call await before it grows to size bytes, of at most limit. An error
+// of await breaks the connection. No read may be under way.
+func (c *Conn) AskForRoom(await func(size, limit int) error) { c.wire.awaitRoom = await }
+
+// Socket returns the connection underneath TLS.
+func (c *Conn) Socket() net.Conn { return c.wire.plain }
 
 // TakeTurns makes the reads of a feed wait for their turn at the CPU while ctx lasts, and gives them overtime on an
 // overloaded node. No read may be under way.

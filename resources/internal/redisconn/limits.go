@@ -8,9 +8,13 @@ import (
 	"net"
 	"strconv"
 	"sync/atomic"
+	"time"
 )
 
 const (
+	// SmallReply is the size up to which a reply asks for no room; see Conn.AskForRoom.
+	SmallReply = 4 << 10
+
 	readBufferSize = 4 << 10 // also limits the length of a line, such as an error
 	maxDigits      = 12      // in an announced length
 	maxDepth       = 8       // of nested arrays
@@ -35,9 +39,10 @@ var defaultLimits = Limits{String: 1 << 20, Reply: 4 << 20}
 // whatever length the server announces.
 type limitConn struct {
 	*idleTimeoutConn
-	plain  net.Conn // the connection underneath TLS
-	in     *bufio.Reader
-	limits atomic.Pointer[Limits]
+	plain     net.Conn // the connection underneath TLS
+	in        *bufio.Reader
+	limits    atomic.Pointer[Limits]
+	awaitRoom func(size, limit int) error // see Conn.AskForRoom; may be nil
 
 	// Used only by the reading goroutine.
 	limit       Limits // for the current reply
@@ -47,6 +52,7 @@ type limitConn struct {
 	openArrays  []int  // remaining elements of each unfinished array
 	replyBytes  int64  // string bytes in the current reply
 	elements    int    // array elements in the current reply
+	granted     int64  // the size up to which the current reply may be read without asking for room
 }
 
 func newLimitConn(c, plain net.Conn) *limitConn {
@@ -76,15 +82,22 @@ func (c *limitConn) Read(p []byte) (int, error) {
 // canProgress reports whether step can proceed without blocking.
 func (c *limitConn) canProgress() bool {
 	if len(c.pendingLine) > 0 {
-		return true
+		return !c.needsRoom()
 	}
 	at, _ := c.in.Peek(c.in.Buffered()) // never fails
 	return len(at) > 0 && (c.bodyLeft > 0 || c.skipLeft > 0 || bytes.IndexByte(at, '\n') >= 0)
 }
 
-// step processes the next bytes: it copies them to p, skips them, or parses a header line.
+func (c *limitConn) needsRoom() bool { return c.awaitRoom != nil && c.replyBytes > c.granted }
+
+// step processes the next bytes: it waits for room for them, copies them to p, skips them, or parses a header line.
 func (c *limitConn) step(p []byte) (n int, err error) {
 	switch {
+	case c.needsRoom(): // before the header of a string, for which the library allocates
+		c.granted = c.replyBytes + SmallReply
+		if err = c.awaitRoom(int(c.granted), int(c.limit.Reply+SmallReply)); err == nil && c.timeout > 0 {
+			err = c.Conn.SetReadDeadline(time.Now().Add(c.timeout)) // the wait is not the server's
+		}
 	case len(c.pendingLine) > 0:
 		n = copy(p, c.pendingLine)
 		c.pendingLine = c.pendingLine[n:]
@@ -115,7 +128,7 @@ func (c *limitConn) readHeader() error {
 		return protocolError(line)
 	}
 	if len(c.openArrays) == 0 {
-		c.limit, c.replyBytes, c.elements = *c.limits.Load(), 0, 0
+		c.limit, c.replyBytes, c.elements, c.granted = *c.limits.Load(), 0, 0, SmallReply
 	}
 	c.pendingLine = line
 	switch text[0] {

@@ -3,6 +3,7 @@ package redisconn
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -97,6 +98,26 @@ func TestWireHoldsNothingBack(t *testing.T) {
 	b := make([]byte, 100)
 	if n, err := w.Read(b); string(b[:n]) != "+OK\r\n" || err != nil {
 		t.Errorf("read %q (%v)", b[:n], err)
+	}
+}
+
+// A large string waits for room before the library sees its length, and after the reply before it has been passed on.
+func TestWireAsksForRoom(t *testing.T) {
+	const first = "$2\r\nok\r\n"
+	large := fmt.Sprintf("$%d\r\n%s\r\n", 2*SmallReply, strings.Repeat("x", 2*SmallReply))
+	w, asked, refused := newLimitConn(readerConn{Reader: strings.NewReader(first + large + large)}, nil), 0, errors.New("stopped")
+	var passed bytes.Buffer
+	w.awaitRoom = func(size, limit int) error {
+		if want := first + strings.Repeat(large, asked); passed.String() != want || size < 2*SmallReply || limit < int(defaultLimits.Reply) {
+			t.Errorf("want a request for %d bytes after %d, got one for %d of %d after %d", 2*SmallReply, len(want), size, limit, passed.Len())
+		}
+		if asked++; asked == 2 {
+			return refused
+		}
+		return nil
+	}
+	if _, err := io.Copy(struct{ io.Writer }{&passed}, w); !errors.Is(err, refused) {
+		t.Errorf("want the error of the second request, got %v after %d", err, asked)
 	}
 }
 

@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"errors"
 	"fmt"
 	"time"
 	"unsafe"
@@ -8,11 +9,20 @@ import (
 	"github.com/drm-cluster/drm/internal/base/footprint"
 )
 
-// budgetCheckInterval is how often a blocked Push checks whether other buffers have freed memory.
-const budgetCheckInterval = time.Second
+var (
+	errOverBudget = fmt.Errorf("%w; this node's buffers have used up their memory, and this is one of the largest; %s", ErrFull, memoryRemedy)
+	errNoRoom     = errors.New("this node's memory is used up by other feeds that wait for their sinks, which may include this one; " + memoryRemedy)
+)
 
-var errOverBudget = fmt.Errorf("%w; this node's buffers have used up their memory, and this is one of the largest; "+
-	"repair the sink, or raise the node's memory limit and any GOMEMLIMIT", ErrFull)
+const memoryRemedy = "repair the sink, or raise the node's memory limit and any GOMEMLIMIT"
+
+const (
+	// copies is how often a message counts. The sink encodes a copy, and all feeds do so together when a sink recovers.
+	copies = 2
+	// deliveryCost is the stack and the state of a delivery that keeps retrying, which outweigh a small message. A feed
+	// that drops messages can't save that, because it has a gap to deliver.
+	deliveryCost = 24 << 10
+)
 
 // measureCost returns the memory that a queued item keeps alive. Its element counts twice, because the queue grows by
 // doubling. An eighth is added to its own bytes, because the allocator rounds sizes up.
@@ -21,30 +31,34 @@ func (b *Buffer) measureCost(item *Item) int64 {
 	return int64(2*int(unsafe.Sizeof(element{})) + own + own/8 + b.owner.Overhead())
 }
 
-// findCharge returns what the Buffer would take from the budget with count messages of the given total cost. One batch
-// counts twice, because the sink encodes a copy of it, and all feeds do so together when a sink recovers.
-func (b *Buffer) findCharge(count int32, cost int64) int64 {
+// findCharge returns what the Buffer would hold with count messages of the given total cost, and with unqueued bytes
+// beside them. The sink copies only one batch.
+func (b *Buffer) findCharge(count int32, cost, unqueued int64) int64 {
 	encoded := cost
 	if batch := int64(b.Sink.spec.Batch.Max); int64(count) > batch {
 		encoded = cost * batch / int64(count)
 	}
-	return cost + encoded + b.suspectsCost
+	if count > 0 && b.isSinkBlocked() && b.mayWait() {
+		cost += deliveryCost
+	}
+	return cost + encoded + copies*unqueued + b.suspectsCost
 }
 
-// updateCharge tells the budget of the Buffer's usage. A source that can wait has no buffer to limit, and takes no part.
-// The caller holds b.mu.
+// updateCharge tells the budget of the Buffer's usage. The caller holds b.mu.
 func (b *Buffer) updateCharge() {
-	if b.spec != nil {
-		charge := b.findCharge(b.heldCount, b.heldCost)
-		b.Sink.set.budget.RecordUse(b.charge, charge)
-		b.charge = charge
-	}
+	b.holding.Set(b.findCharge(b.heldCount, b.heldCost, b.unqueued.Load()))
 }
 
 // fitsBudget reports whether the Buffer may have the given charge. The caller holds b.mu.
-func (b *Buffer) fitsBudget(charge int64) bool {
-	budget := b.Sink.set.budget
-	return charge == 0 || budget.Covers(charge-b.charge) || charge <= budget.FindShare(b.judgeSink())
+func (b *Buffer) fitsBudget(charge int64) bool { return b.holding.Fits(charge, b.judgeSink) }
+
+// growQueue is fitsBudget for a further message, which is never on the overdraft. The caller holds b.mu.
+func (b *Buffer) growQueue(charge int64) bool {
+	fits := b.fitsBudget(charge)
+	if fits {
+		b.holding.Repay()
+	}
+	return fits
 }
 
 // judgeSink returns the state of the sink. One that is behind still works while it accepts messages. The caller holds
@@ -61,7 +75,7 @@ func (b *Buffer) judgeSink() footprint.SinkState {
 
 // chargeSuspects charges the budget for the rejected messages, which wait outside the buffer's own limits.
 func (d *delivery) chargeSuspects() {
-	if d.places == nil || d.spec == nil {
+	if d.places == nil {
 		return
 	}
 	d.mu.Lock()

@@ -37,10 +37,16 @@ func acceptSlowly(context.Context) error {
 
 // openWithBudget opens a connected feed, which the end of the test closes.
 func openWithBudget(t *testing.T, budget *footprint.Budget, onFull string, to funcTarget) *gatedStdout {
+	return openAt(t, budget, "http://sink.example/", &BufferSpec{MaxMessages: 1000, MaxBytes: 4 << 20, OnFull: onFull}, to)
+}
+
+// openAt is openWithBudget for a sink that has the name of an HTTP sink at url.
+func openAt(t *testing.T, budget *footprint.Budget, url string, spec *BufferSpec, to funcTarget) *gatedStdout {
 	v, set := &gatedStdout{dropped: map[string]int{}}, NewSet(Options{})
 	set.budget = budget
-	spec := &BufferSpec{MaxMessages: 1000, MaxBytes: 4 << 20, OnFull: onFull}
-	v.buffer.Open(set, readSpec(t, `{"type": "stdout", "batch": {"max": 1}}`), spec, cluster.Claim{Held: t.Context()}, newIdleCache(), v)
+	sink := readSpec(t, `{"type": "http", "url": "`+url+`"}`)
+	sink.target = readSpec(t, `{"type": "stdout", "batch": {"max": 1}}`).target
+	v.buffer.Open(set, sink, spec, cluster.Claim{Held: t.Context()}, newIdleCache(), v)
 	v.buffer.Sink.target = to
 	v.buffer.Show(cluster.Condition{State: control.StateConnected})
 	t.Cleanup(func() { v.buffer.Close(nil) })

@@ -59,6 +59,8 @@ type Owner interface {
 	Overflowed(cause error)
 	// Discarded is called for n messages that the end of the run has left undelivered. n may be 0.
 	Discarded(n int)
+	// Stalled is called about once a second while the source waits for a blocked sink or for memory.
+	Stalled()
 	// Report publishes the resource's condition.
 	Report(cluster.Condition)
 	// DescribeBacklog returns how far the sink is behind, and whether the source could replay the queue.
@@ -81,7 +83,7 @@ type Owner interface {
 type Buffer struct {
 	Sink  Sink         // the destination; valid until Close
 	Hooks *stall.Hooks // of the run
-	spec  *BufferSpec  // nil: there is no limit, and only Flush starts a delivery
+	spec  *BufferSpec  // nil: Push never blocks, and only Flush starts a delivery
 	owner Owner
 	held  context.Context // ends with the claim; nothing may be sent afterwards
 
@@ -142,6 +144,7 @@ var errClosed = errors.New("the run has ended")
 // spec is nil for a resource whose source can wait. Its Push never blocks, and it calls Flush after each batch.
 func (b *Buffer) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, cache *tokens.Cache, owner Owner) {
 	b.spec, b.owner, b.held, b.Hooks = spec, owner, c.Held, c.Hooks
+	b.holding = footprint.Holding{Budget: set.budget, Sink: to.name, Server: to.server}
 	b.inheritError(c.Past)
 	b.Sink = set.Open(to, cache, b.recordAttempt)
 	if b.Hooks == nil { // no node asks this run anything

@@ -96,11 +96,11 @@ func (b *Buffer) setFlag(flag *bool, to bool) {
 func (b *Buffer) findSinkError() error {
 	switch err := cmp.Or(b.sendErr, b.rejectionErr); {
 	case err != nil:
-		return err
+		return b.addShortage(err)
 	case b.outage != nil && b.outage.blockedErr != nil && b.lagging:
 		return b.outage.blockedErr
 	case b.full && b.overBudget:
-		return errOverBudget
+		return b.explainShortage()
 	case b.full:
 		return ErrFull
 	case b.lagging:
@@ -114,6 +114,9 @@ func (b *Buffer) isSinkFailing() bool {
 	return b.sendErr != nil || b.rejectionErr != nil || b.outage != nil && b.outage.blockedErr != nil
 }
 
+// isSinkBlocked reports whether the sink fails or lags. The caller holds b.mu.
+func (b *Buffer) isSinkBlocked() bool { return b.isSinkFailing() || b.lagging }
+
 // waitsForCPU reports whether the only sign of trouble is that messages pile up, on a node that lacks CPU time. The node
 // says that once, and the feed doesn't blame its sink. The caller holds b.mu.
 func (b *Buffer) waitsForCPU() bool {
@@ -125,8 +128,11 @@ func (b *Buffer) waitsForCPU() bool {
 // the owner. The caller holds b.mu.
 func (b *Buffer) reportCondition() {
 	c, sinkErr := b.connCondition, b.describeOutage(b.findSinkError())
-	// A source that waits in Flush works, although it may report that only afterwards.
-	if b.flushed != nil || slices.Contains([]string{control.StateConnected, "ready", "partial", "behind"}, c.State) {
+	b.holding.SetBlocked(b.isSinkBlocked())
+	b.updateCharge() // see deliveryCost
+	// A source that waits in Flush or for memory works, although it may report that only afterwards.
+	waitsForMemory := b.full && b.heldCount == 0 && b.mayWait()
+	if b.flushed != nil || waitsForMemory || slices.Contains([]string{control.StateConnected, "ready", "partial", "behind"}, c.State) {
 		if sinkErr != nil {
 			c.State, c.Err = control.StateSinkBlocked, sinkErr
 		}

@@ -14,6 +14,7 @@ import (
 // idleOwner has the methods of an Owner that most tests don't observe.
 type idleOwner struct{}
 
+func (idleOwner) Stalled()                       {}
 func (idleOwner) Overhead() int                  { return 0 }
 func (idleOwner) Missed(Gap) bool                { return false }
 func (idleOwner) Discarded(int)                  {}
@@ -67,6 +68,7 @@ func textItem(text string) Item {
 func deliver(ctx context.Context, s Sink, messages []Message) error {
 	owner := &messageOwner{origin: messages[0]}
 	b := &Buffer{Sink: s, owner: owner, held: ctx, seq: max(messages[0].Seq, 1) - 1}
+	b.holding.Budget = s.set.budget
 	b.Sink.onAttempt = func(err error) {
 		b.recordAttempt(err)
 		s.onAttempt(err)

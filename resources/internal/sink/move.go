@@ -44,7 +44,7 @@ func (b *Buffer) judgeMove() stall.MoveVerdict {
 		return stall.Move
 	case b.isSinkFailing() && b.holdsMessages(backlog):
 		b.sinkTest, refusal = nil, staysForRepair
-	case backlog.Unread:
+	case backlog.Unread, b.waiters > 0 && b.heldCount == 0:
 	case !b.holdsMessages(backlog), b.testSink(backlog): // a message may arrive before the stop
 		return stall.MoveWhenEmpty
 	}

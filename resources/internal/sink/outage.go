@@ -97,6 +97,9 @@ func (b *Buffer) checkOutage() {
 	} else if o.disconnectedAt.IsZero() {
 		o.disconnectedAt = time.Now()
 	}
+	if b.isSourceWaiting() {
+		b.owner.Stalled()
+	}
 	becameDue := o.unanswered.HasLasted(stall.TrialAfter) && !o.reported.Unanswered.HasLasted(stall.TrialAfter)
 	hasChanged := wasBlocked != (o.blockedErr != nil) || o.stays != b.explainStay() || o.isHidden != b.waitsForCPU()
 	if !b.closed && (becameDue || hasChanged) {
@@ -112,7 +115,7 @@ func (b *Buffer) checkOutage() {
 // isCutOff reports whether the source waits for a failing sink, and has had no connection for longer than a reconnect
 // takes. A source that doesn't wait connects again by itself. The caller holds b.mu.
 func (b *Buffer) isCutOff() bool {
-	o, waitsForSink := b.outage, (b.roomFreed != nil || b.flushed != nil) && b.isSinkFailing()
+	o, waitsForSink := b.outage, b.isSourceWaiting() && b.isSinkFailing()
 	return waitsForSink && o != nil && !o.disconnectedAt.IsZero() && time.Since(o.disconnectedAt) >= stall.TrialAfter
 }
 

@@ -3,7 +3,10 @@ package sink
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/footprint"
 )
 
 var errOverSpec = errors.New("the sink is too slow, and the buffer is full; repair the sink, or remove buffer.max_bytes and buffer.max_messages")
@@ -14,13 +17,15 @@ type usage struct {
 	heldCount  int32         // messages queued or being sent, excluding gaps
 	full       bool          // a message did not fit, and usage has stayed above half since
 	overBudget bool          // the last message that did not fit was within the spec's limits
-	roomFreed  chan struct{} // closed when room is freed; nil if no Push is blocked
-	blockedAt  *time.Time    // when a Push last waited for room, or nil
+	waiters    int8          // the goroutines in awaitFreed
+	roomFreed  chan struct{} // closed when room is freed; nil if nothing waits
+	blockedAt  *time.Time    // when the source last waited for room, or nil
 
 	// See budget.go.
-	heldCost, suspectsCost int64     // the memory of the messages in heldCount, and of those that the sink has rejected
-	charge                 int64     // what the Buffer takes from the budget
-	freedAt                time.Time // when the sink last finished a batch, or zero
+	heldCost, suspectsCost int64             // the memory of the messages in heldCount, and of those that the sink has rejected
+	unqueued               atomic.Int64      // what the source is reading or has not pushed yet; see reading.go
+	holding                footprint.Holding // has the sum of the three
+	freedAt                time.Time         // when the sink last finished a batch, or zero
 }
 
 // Push queues an item. If the buffer is full, Push applies buffer.on_full, and may block. Once ctx, the run's context,
@@ -28,24 +33,46 @@ type usage struct {
 //
 // Push returns an error if the item was not queued: ErrFull, or an error that the Buffer is closed.
 func (b *Buffer) Push(ctx context.Context, item Item) error {
-	e := element{item: item, at: time.Now()}
-	for {
-		room, err := b.tryPush(ctx, &e)
-		if room == nil {
-			return err
+	e := &element{item: item, at: time.Now()}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	size, cost := int64(len(item.Data)), b.measureCost(&e.item)
+	for before := b.holding.Charge(); !b.closed && !b.hasRoom(size, cost, before) && ctx.Err() == nil; {
+		b.overBudget = b.heldCount == 0 || b.fitsSpec(size)
+		b.setFlag(&b.full, true)
+		switch {
+		case b.spec.OnFull == FullBlock:
+			b.awaitFreed(ctx, nil)
+			before = b.holding.Charge()
+		case b.spec.OnFull == FullDropOldest && b.dropOldest():
+		default:
+			b.enqueueGap(b.dropItem(e))
+			if !b.delivering { // an empty buffer has none for the gap
+				b.startDelivery()
+			}
+			return ErrFull
 		}
-		select {
-		case <-room:
-		case <-time.After(budgetCheckInterval):
-		case <-ctx.Done():
-		}
-		b.mu.Lock()
-		b.blockedAt = new(time.Now())
-		b.mu.Unlock()
 	}
+	if b.closed {
+		b.owner.Discarded(1)
+		return errClosed
+	}
+	if unqueued := b.unqueued.Load(); unqueued > 0 {
+		b.unqueued.Store(max(unqueued-cost, 0))
+	}
+	b.addItem(&e.item)
+	b.setFlag(&b.full, b.full && (!b.overBudget || b.isOverHalfFull())) // other buffers may have freed memory
+	if b.maySendLone() && b.sendLone(e) {
+		return nil
+	}
+	b.enqueue(e)
+	if b.spec != nil {
+		b.startDelivery()
+	}
+	return nil
 }
 
-// Waited returns the last time that Push had to wait for room, or the zero time if it never had to.
+// Waited returns the last time that the source had to wait for room, or the zero time if it never had to.
 func (b *Buffer) Waited() time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -62,53 +89,21 @@ func (b *Buffer) Len() int {
 	return int(b.heldCount)
 }
 
-// tryPush queues e or drops a message according to buffer.on_full. If the caller must block instead, tryPush returns a
-// channel that is closed when room is freed.
-func (b *Buffer) tryPush(ctx context.Context, e *element) (room chan struct{}, err error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	size, cost := int64(len(e.item.Data)), b.measureCost(&e.item)
-	for before := b.charge; !b.closed && !b.hasRoom(size, cost, before) && ctx.Err() == nil; {
-		b.overBudget = b.fitsSpec(size)
-		b.setFlag(&b.full, true)
-		switch {
-		case b.spec.OnFull == FullBlock:
-			if b.roomFreed == nil {
-				b.roomFreed = make(chan struct{})
-			}
-			return b.roomFreed, nil
-		case b.spec.OnFull == FullDropOldest && b.dropOldest():
-		default:
-			b.enqueueGap(b.dropItem(e))
-			return nil, ErrFull
-		}
-	}
-	if b.closed {
-		b.owner.Discarded(1)
-		return nil, errClosed
-	}
-	b.addItem(&e.item)
-	b.setFlag(&b.full, b.full && (!b.overBudget || b.isOverHalfFull())) // other buffers may have freed memory
-	if b.maySendLone() && b.sendLone(e) {
-		return nil, nil
-	}
-	b.enqueue(e)
-	if b.spec != nil {
-		b.startDelivery()
-	}
-	return nil, nil
-}
-
 // hasRoom reports whether a message with size bytes of data and cost bytes of memory fits the spec's limits and the
-// node's memory budget. An empty buffer accepts any, because an oversized message would otherwise block forever.
-// chargeBefore is what the buffer took from the budget when the message came. It may take that much again even if the
-// budget is exceeded, so that drop_oldest drops no more than the message needs.
+// node's memory. The spec's limits admit any message to an empty buffer, or an oversized one would block forever. A source
+// that waits has asked for the memory before it read that message; another one may get it from the overdraft.
+//
+// chargeBefore is what the buffer held when the message came. It may hold that much again even if the budget is exceeded,
+// so that drop_oldest drops no more than the message needs.
 func (b *Buffer) hasRoom(size, cost, chargeBefore int64) bool {
-	if b.spec == nil || b.heldCount == 0 {
+	if b.spec == nil || b.heldCount == 0 && b.spec.OnFull == FullBlock {
 		return true
 	}
-	charge := b.findCharge(b.heldCount+1, b.heldCost+cost)
-	return b.fitsSpec(size) && (charge <= chargeBefore || b.fitsBudget(charge))
+	charge := b.findCharge(b.heldCount+1, b.heldCost+cost, max(b.unqueued.Load()-cost, 0))
+	if b.heldCount == 0 {
+		return charge <= chargeBefore || b.fitsBudget(charge) || b.holding.Overdraw(charge, b.freedAt) == nil
+	}
+	return b.fitsSpec(size) && (charge <= chargeBefore || b.growQueue(charge))
 }
 
 // fitsSpec reports whether the spec's limits admit another message of the given size.
@@ -118,14 +113,14 @@ func (b *Buffer) fitsSpec(size int64) bool {
 
 // isOverHalfFull reports whether twice the buffer's messages would exceed a limit of the spec, or the budget.
 func (b *Buffer) isOverHalfFull() bool {
-	return b.spec != nil && (!b.spec.admits(2*int(b.heldCount), 2*b.heldBytes) || !b.fitsBudget(2*b.charge))
+	return b.spec != nil && (!b.spec.admits(2*int(b.heldCount), 2*b.heldBytes) || !b.fitsBudget(2*b.holding.Charge()))
 }
 
 // dropItem counts e as dropped because the buffer is full, and returns the gap that replaces it.
 func (b *Buffer) dropItem(e *element) *gap {
 	cause := errOverSpec
 	if b.overBudget {
-		cause = errOverBudget
+		cause = b.explainShortage()
 	}
 	b.owner.Overflowed(cause)
 	return &gap{From: e.findStart(), To: e.at, dropped: 1, seqCount: 1}
@@ -184,7 +179,7 @@ func (b *Buffer) subtractItem(item *Item) {
 	b.heldCost -= b.measureCost(item)
 }
 
-// announceRoom passes the room that was freed on to the budget, the condition and Push. The caller holds b.mu.
+// announceRoom passes the room that was freed on to the budget, the condition and the source. The caller holds b.mu.
 func (b *Buffer) announceRoom() {
 	b.updateCharge()
 	b.setFlag(&b.full, b.full && b.isOverHalfFull())

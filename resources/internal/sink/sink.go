@@ -11,7 +11,8 @@
 // Guarantees:
 //
 //   - A Buffer holds each message until the target has accepted or rejected it. It is bounded by its spec and the
-//     process's memory (budget.go). A resource whose source can wait calls Flush instead, which provides backpressure.
+//     process's memory (budget.go), for which a feed waits before it reads (reading.go). A resource whose source can wait
+//     also calls Flush after each batch, which provides backpressure.
 //   - Delivery is at least once and in order. If a response is lost, the message is resent with the same ID. A receiver
 //     deduplicates by ID, and discards a previous holder's messages by drmepoch.
 //   - A batch that may have failed because of its size or of one message is sent in smaller parts (retry.go).

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"maps"
 	"slices"
 	"strings"
@@ -12,12 +13,15 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/specs"
 	"github.com/drm-cluster/drm/metrics"
+	"github.com/drm-cluster/drm/resources/internal/httpx"
 	"github.com/drm-cluster/drm/resources/internal/pacing"
 )
 
 // Spec is the "sink" field of a resource's spec. The zero Spec is {"type": "stdout"}. Call Check after decoding.
 type Spec struct {
 	target targetSpec // nil means stdout with its defaults
+	// Hashes that are equal for sinks that are written alike, and for those at one server; see footprint.Holding.
+	name, server uint64
 }
 
 // targetSpec is the spec of one sink type.
@@ -134,6 +138,8 @@ var specDefaults = map[string]func() targetSpec{
 	metrics.SinkRedis:   func() targetSpec { return defaultRedis() },
 }
 
+var nameSeed = maphash.MakeSeed()
+
 // zeroSpec is the sink of every resource whose spec has no "sink" field. It is shared, because there are many such
 // resources.
 var zeroSpec = defaultStdout()
@@ -163,6 +169,7 @@ func (s *Spec) UnmarshalJSON(b []byte) error {
 	var head struct {
 		Type   any `json:"type"`
 		Format any `json:"format"`
+		URL    any `json:"url"`
 	}
 	if err := json.Unmarshal(b, &head); err != nil {
 		return specs.Invalid("", `is not an object; use one such as {"type": "stdout"}`)
@@ -179,11 +186,12 @@ func (s *Spec) UnmarshalJSON(b []byte) error {
 	if name == metrics.SinkHTTP && (head.Format == formatJSONLines || head.Format == formatJSONArray) {
 		k.shared().Batch.Max = defaultDataBatch
 	}
-	s.target = nil
+	*s = Spec{}
 	err := specs.Decode(b, k)
 	// a spec equal to the default stays the zero Spec, which saves memory
 	if out, ok := k.(*stdoutSpec); !ok || *out != *zeroSpec {
-		s.target = k
+		address, _ := head.URL.(string)
+		*s = Spec{k, maphash.Bytes(nameSeed, b), maphash.String(nameSeed, name+" "+httpx.HostOf(address))}
 	}
 	return err
 }

@@ -57,6 +57,8 @@ func (b *Buffer) Close(completeUntil *time.Time) *Leftover {
 	b.Sink.Close()
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.unqueued.Store(0)
+	b.holding.Close()
 	left := b.undelivered
 	if completeUntil != nil {
 		b.connCondition.Complete = completeUntil

@@ -70,6 +70,9 @@ func (p *parser) parseChunk(chunk []byte) (events []Event, err error) {
 	return events, nil
 }
 
+// measurePartial returns the bytes of the event that is not complete yet.
+func (p *parser) measurePartial() int { return len(p.line) + len(p.next.Data) }
+
 // parseLine appends the event that a line completes, if there is one.
 func (p *parser) parseLine(events []Event, line []byte) []Event {
 	if !p.started {

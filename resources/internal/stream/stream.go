@@ -79,7 +79,7 @@ type Stream struct {
 	Gap       *sink.Gap          // not yet delivered to the sink, and without its end; nil: there is none
 	Watermark pipeline.Watermark // of the current connection
 	Gauge     *pipeline.Gauge    // counts the connection in the metrics; optional
-	Feed      *pipeline.Feed     // is told of each connection; optional
+	Feed      *pipeline.Feed     // is told of each connection, and has the memory for what is read; optional
 	LastID    string             // the id to resume after, once the events that Read has passed on are delivered
 
 	// Memory lets large responses take turns, also ordinary ones. If it is nil, they take none.
@@ -135,8 +135,8 @@ func (s *Stream) Detect(header http.Header) (probe bool, err error) {
 // Probe sets Framing to Lines if a body is still open after a short time. A slow download looks the same, but ends, and
 // the next response begins with the same line; that sets Framing back. Probe returns a reader of the whole body. The
 // caller must call stop after it has cancelled the request. s.Memory spools what exceeds footprint.LargeBody, with
-// awaitTurn.
-func (s *Stream) Probe(ctx context.Context, body io.Reader, limits Limits, awaitTurn func() error) (whole io.Reader, stop func()) {
+// await.
+func (s *Stream) Probe(ctx context.Context, body io.Reader, limits Limits, await func(int, bool) error) (whole io.Reader, stop func()) {
 	from, to := net.Pipe() // unlike a response body, it can still be read after a deadline
 	end, done := &errorReader{}, make(chan struct{})
 	go func() {
@@ -154,9 +154,9 @@ func (s *Stream) Probe(ctx context.Context, body io.Reader, limits Limits, await
 	head, err := io.ReadAll(io.LimitReader(limited, footprint.LargeBody))
 	spooled := io.MultiReader()
 	if len(head) == footprint.LargeBody {
-		spooled, _, err = s.Memory.Spool(ctx, limited, limits.MaxSize, func() error {
+		spooled, _, err = s.Memory.Spool(ctx, limited, limits.MaxSize, func(length int, needsTurn bool) error {
 			left := time.Until(deadline)
-			err := awaitTurn()
+			err := await(length, needsTurn)
 			deadline = time.Now().Add(left) // the wait is not the server's
 			_ = from.SetReadDeadline(deadline)
 			return err
@@ -209,8 +209,12 @@ func (s *Stream) Read(body io.Reader, limits Limits, abort func(), deliver func(
 		began := time.Now()
 		chunk, readErr := in.readChunk()
 		s.Watermark.RecordRead(began, time.Now(), len(chunk) > 0, p.line != nil || p.next.Data != nil)
-		if s.Feed != nil {
-			s.Feed.Pace()
+		held := p.measurePartial() + len(chunk)
+		if f := s.Feed; f != nil {
+			f.Pace()
+			if err := f.AwaitRoom(f.DeliveryContext(), held+in.findNextSize(), limits.MaxSize+2*maxBuffer); err != nil {
+				return err
+			}
 		}
 		events, parseErr := p.parseChunk(chunk)
 		if errors.Is(readErr, ErrClosed) && !p.sse && scan.Valid(p.line) {
@@ -221,9 +225,13 @@ func (s *Stream) Read(body io.Reader, limits Limits, abort func(), deliver func(
 		}
 		if id := UsableID(p.lastID); len(events) > 0 || id != s.LastID {
 			s.LastID = id
+			s.Feed.Hold(held)
 			if err := deliver(events); err != nil {
 				return err
 			}
+		}
+		if partial := p.measurePartial(); len(events) > 0 || partial == 0 { // an unfinished event keeps what it was granted
+			s.Feed.Hold(partial)
 		}
 		if parseErr != nil {
 			return parseErr
@@ -266,9 +274,12 @@ type timedReader struct {
 	last   int // bytes that the last read returned
 }
 
+// findNextSize returns the size of the buffer for the next read.
+func (r *timedReader) findNextSize() int { return min(max(minBuffer, 4*r.last), maxBuffer) }
+
 // readChunk returns the next bytes, which are valid until the next call.
 func (r *timedReader) readChunk() (chunk []byte, err error) {
-	if size := min(max(minBuffer, 4*r.last), maxBuffer); size > len(r.buffer) || size < len(r.buffer)/8 {
+	if size := r.findNextSize(); size > len(r.buffer) || size < len(r.buffer)/8 {
 		r.buffer = make([]byte, size)
 	}
 	limit := r.timeout
