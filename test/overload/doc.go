@@ -17,4 +17,7 @@
 // Further scenarios flood connections that are already open (flood.go). The node must keep its leases, its connections
 // and its messages, say that it lacks CPU time, and stay within its memory, sockets included (memory.go). In
 // starved.go, it must keep them with far less CPU time than its pings need.
+//
+// In outage.go, a sink is down while every kind of feed is offered large messages. The peak of the node's memory must
+// stay within its limit, feeds whose sinks work must go on, and afterwards each message must arrive (arrivals.go).
 package overload

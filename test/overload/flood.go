@@ -5,12 +5,17 @@ package overload
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/pem"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -18,6 +23,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/testing/etcdtest"
 	"github.com/drm-cluster/drm/internal/testing/fleet"
 	"github.com/drm-cluster/drm/internal/testing/provider"
@@ -30,25 +36,36 @@ const marker = "celsius"
 // flood is one node with one core, and a server whose open connections send it backlogs. The server has these routes:
 //
 //	/ws, /sse   send the parameter count of messages, padded to size, once begun is closed; with rows, each is a list
+//	/document   has the same messages for a poll, one in each response
 //	/sink       counts the messages that it gets
 //	/flaky      the same, but it answers 503 while isDown is set
+//
+// The paths below /sink and /flaky record each message in arrivals, instead of counting it.
 type flood struct {
 	t       *testing.T
 	fleet   *fleet.Fleet
 	node    *fleet.Node
 	address string
 	begun   chan struct{}
+	waves   [20]chan struct{} // begun is the first; the parameter wave selects another
 
-	isDown            atomic.Bool
-	opened, delivered atomic.Int64
+	mayDrop      bool // the feeds' policy is to drop messages
+	mayReconnect bool // the node may close responses, whose messages the server then sends again
+
+	isDown, sendsLittle        atomic.Bool // with sendsLittle, new connections get a small send buffer
+	opened, delivered, refused atomic.Int64
+	messages                   sync.Map // see shareMessage
+	arrivals                   arrivals
 }
 
 // startFlood starts etcd, the server and the node, which gets the given environment variables.
 func startFlood(t *testing.T, program string, env ...string) *flood {
-	f := &flood{t: t, begun: make(chan struct{})}
-	server := httptest.NewServer(f)
-	t.Cleanup(server.Close)
-	f.address = server.Listener.Addr().String()
+	f := &flood{t: t}
+	for i := range f.waves {
+		f.waves[i] = make(chan struct{})
+	}
+	f.begun = f.waves[0]
+	f.address = f.startServer()
 	var err error
 	f.fleet, err = fleet.New(fleet.Config{
 		Program: program, Dir: t.ArtifactDir(), Client: etcdtest.Client(t, etcdtest.Processes(t, 1).Endpoints()), Prefix: "/drm/",
@@ -62,24 +79,53 @@ func startFlood(t *testing.T, program string, env ...string) *flood {
 	return f
 }
 
+// startServer serves the routes on a new port until the test ends.
+func (f *flood) startServer() (address string) {
+	server := httptest.NewUnstartedServer(f)
+	server.Config.ConnState = func(conn net.Conn, state http.ConnState) {
+		if state == http.StateNew && f.sendsLittle.Load() {
+			_ = conn.(*net.TCPConn).SetWriteBuffer(96 << 10) // fails only if the connection is closed
+		}
+	}
+	server.Start()
+	f.t.Cleanup(server.Close)
+	f.t.Cleanup(server.CloseClientConnections) // or Close waits for the messages that the node doesn't read
+	return server.Listener.Addr().String()
+}
+
+// startHTTP2Server is startServer with TLS and HTTP/2.
+func (f *flood) startHTTP2Server() (address, caFile string) {
+	server := httptest.NewUnstartedServer(f)
+	server.EnableHTTP2 = true
+	server.StartTLS()
+	f.t.Cleanup(server.Close)
+	f.t.Cleanup(server.CloseClientConnections)
+	caFile = filepath.Join(f.t.TempDir(), "ca.crt")
+	must(f.t, os.WriteFile(caFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600))
+	return server.Listener.Addr().String(), caFile
+}
+
 // ServeHTTP implements http.Handler.
 func (f *flood) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.URL.Path == "/ws":
-		if conn, err := new(websocket.Upgrader).Upgrade(w, r, nil); err == nil {
-			defer conn.Close()
-			f.sendBacklog(r, func(message []byte) error { return conn.WriteMessage(websocket.TextMessage, message) })
-		}
+		f.serveWebsocket(w, r)
 	case r.URL.Path == "/sse":
 		w.Header().Set("Content-Type", "text/event-stream")
-		flush := http.NewResponseController(w).Flush
-		_ = flush() // the next one reports an error
-		f.sendBacklog(r, func(message []byte) error {
-			fmt.Fprintf(w, "data: %s\n\n", message)
-			return flush()
-		})
-	case r.URL.Path == "/flaky" && f.isDown.Load():
+		write := func(parts ...[]byte) error {
+			_, _ = new(net.Buffers(parts)).WriteTo(w) // Flush reports an error
+			return http.NewResponseController(w).Flush()
+		}
+		keepAlive := func() { _ = write([]byte(":\n\n")) } // the next message reports an error
+		keepAlive()
+		f.sendBacklog(r, keepAlive, func(message []byte) error { return write([]byte("data: "), message, []byte("\n\n")) })
+	case r.URL.Path == "/document":
+		f.serveDocument(w, r)
+	case strings.HasPrefix(r.URL.Path, "/flaky") && f.isDown.Load():
+		f.refused.Add(1)
 		w.WriteHeader(http.StatusServiceUnavailable)
+	case strings.Count(r.URL.Path, "/") > 1:
+		f.arrivals.record(r.Body)
 	default:
 		var body bytes.Buffer
 		if _, err := body.ReadFrom(r.Body); err == nil {
@@ -88,28 +134,74 @@ func (f *flood) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// sendBacklog sends the messages that r asks for, and keeps the connection open until the test ends.
-func (f *flood) sendBacklog(r *http.Request, send func(message []byte) error) {
-	f.opened.Add(1)
-	ended := f.t.Context().Done()
-	select {
-	case <-f.begun:
-	case <-ended:
+// serveWebsocket sends a backlog, and answers pings. A pong waits for as long as the message before it does.
+func (f *flood) serveWebsocket(w http.ResponseWriter, r *http.Request) {
+	conn, err := new(websocket.Upgrader).Upgrade(w, r, nil)
+	if err != nil {
 		return
 	}
-	count, _ := strconv.Atoi(r.FormValue("count"))
-	size, _ := strconv.Atoi(r.FormValue("size"))
-	rows, _ := strconv.Atoi(r.FormValue("rows"))
-	for seq := 1; seq <= count; seq++ {
-		message := formatMessage(seq, size)
-		if rows > 0 {
-			message = formatList(rows)
-		}
-		if send(message) != nil {
+	conn.SetPingHandler(func(data string) error { return conn.WriteControl(websocket.PongMessage, []byte(data), time.Time{}) })
+	var reader sync.WaitGroup
+	defer reader.Wait()
+	defer conn.Close()
+	reader.Go(func() { _, _, _ = conn.NextReader() }) // the node sends only control frames, so this lasts until the end
+	f.sendBacklog(r, func() {}, func(message []byte) error { return conn.WriteMessage(websocket.TextMessage, message) })
+}
+
+// serveDocument answers a poll with the message after the one that its ETag names, or with 304 after the last. Until
+// begun is closed, the document is a small message 0.
+func (f *flood) serveDocument(w http.ResponseWriter, r *http.Request) {
+	known, seq, size := r.Header.Get("If-None-Match"), 0, 0
+	if times.IsClosed(f.waves[parseNumber(r, "wave")]) {
+		seq, _ = strconv.Atoi(strings.Trim(known, `"`))
+		seq, size = min(seq+1, parseNumber(r, "count")), parseNumber(r, "size")
+	}
+	tag := fmt.Sprintf(`"%d"`, seq)
+	w.Header().Set("ETag", tag)
+	if tag == known {
+		w.WriteHeader(http.StatusNotModified)
+		return
+	}
+	message := f.shareMessage(seq, size)
+	w.Header().Set("Content-Length", strconv.Itoa(len(message)))
+	_, _ = w.Write(message) // after an error, the next poll gets the same message
+}
+
+// sendBacklog sends the messages that r asks for, and keeps the connection open until the test ends. It calls keepAlive
+// every 10 s while it has nothing to send.
+func (f *flood) sendBacklog(r *http.Request, keepAlive func(), send func(message []byte) error) {
+	f.opened.Add(1)
+	for begun, ticks := f.waves[parseNumber(r, "wave")], time.Tick(10*time.Second); ; {
+		select {
+		case <-f.t.Context().Done():
 			return
+		case <-ticks:
+			keepAlive()
+		case <-begun:
+			begun = nil
+			for seq := range parseNumber(r, "count") {
+				message := f.shareMessage(seq+1, parseNumber(r, "size"))
+				if rows := parseNumber(r, "rows"); rows > 0 {
+					message = formatList(rows)
+				}
+				if send(message) != nil {
+					return
+				}
+			}
 		}
 	}
-	<-ended
+}
+
+// parseNumber returns a parameter of r, or 0 if it is missing.
+func parseNumber(r *http.Request, name string) int {
+	n, _ := strconv.Atoi(r.FormValue(name))
+	return n
+}
+
+// shareMessage is formatMessage, but all connections get the same slice.
+func (f *flood) shareMessage(seq, size int) []byte {
+	format, _ := f.messages.LoadOrStore([2]int{seq, size}, sync.OnceValue(func() []byte { return formatMessage(seq, size) }))
+	return format.(func() []byte)()
 }
 
 func formatMessage(seq, size int) []byte {
@@ -138,24 +230,30 @@ func (f *flood) newFeed(k *kind, count, size int, sinkPath string) provider.Spec
 
 // putCopies creates n resources with one spec.
 func (f *flood) putCopies(k *kind, name string, n int, spec provider.Spec) {
-	text, err := json.Marshal(spec)
-	must(f.t, err)
+	f.putEach(k.resourceKind, name, n, func(string) provider.Spec { return spec })
+}
+
+// putEach creates n resources, whose ids are name-0, name-1 and so on.
+func (f *flood) putEach(resourceKind, name string, n int, newSpec func(id string) provider.Spec) {
 	specs := map[string]string{}
 	for i := range n {
-		specs[cluster.ResourcePath(cluster.Key{Kind: k.resourceKind, ID: fmt.Sprint(name, "-", i)})] = string(text)
+		id := fmt.Sprint(name, "-", i)
+		text, err := json.Marshal(newSpec(id))
+		must(f.t, err)
+		specs[cluster.ResourcePath(cluster.Key{Kind: resourceKind, ID: id})] = string(text)
 	}
 	must(f.t, f.fleet.PutAll(f.t.Context(), specs))
 }
 
 // awaitCount waits until read returns at least want. It fails the test as soon as the node has lost its worker, its
-// leases, a connection or a message.
+// leases, a connection or, unless mayDrop is set, a message.
 func (f *flood) awaitCount(what string, want int64, read func() int64) {
 	for got := int64(0); got < want; { // the time limit applies to each step, because a busy machine may take long
 		before := got
 		wait.UntilState(f.t, what, func() (bool, string) {
 			log := f.node.Log()
 			for _, loss := range []string{`msg="worker ended"`, `msg="term ended"`, `msg="connection lost"`, "messages lost"} {
-				if strings.Contains(log, loss) {
+				if strings.Contains(log, loss) && (loss != "messages lost" || !f.mayDrop) && (loss != `msg="connection lost"` || !f.mayReconnect) {
 					f.t.Fatalf("%s: want no loss, got %s after %d of %d:\n%s", what, loss, got, want, f.node.Tail())
 				}
 			}

@@ -36,19 +36,32 @@ func (f *flood) watchMemory(read func() int64) func() int64 {
 }
 
 // countUnread returns the bytes that the node has not read from its connections to the server.
-func (f *flood) countUnread() (sum int64) {
-	table, err := os.ReadFile("/proc/net/tcp")
+func (f *flood) countUnread() int64 {
+	sum, err := countUnreadFrom(f.address)
 	must(f.t, err)
-	port := fmt.Sprintf(":%04X", netip.MustParseAddrPort(f.address).Port())
+	return sum
+}
+
+// countUnreadFrom returns the bytes that clients have not read from their connections to the server at address.
+func countUnreadFrom(address string) (sum int64, err error) {
+	table, err := os.ReadFile("/proc/net/tcp")
+	if err != nil {
+		return 0, err
+	}
+	port := fmt.Sprintf(":%04X", netip.MustParseAddrPort(address).Port())
+	seen := map[string]bool{} // the table may repeat a socket if others open while it is read
 	for line := range strings.Lines(string(table)) {
-		if fields := strings.Fields(line); strings.HasSuffix(fields[2], port) { // the remote address
+		if fields := strings.Fields(line); strings.HasSuffix(fields[2], port) && !seen[fields[1]] { // remote and local address
+			seen[fields[1]] = true
 			_, received, _ := strings.Cut(fields[4], ":")
 			n, err := strconv.ParseInt(received, 16, 64)
-			must(f.t, err)
+			if err != nil {
+				return 0, err
+			}
 			sum += n
 		}
 	}
-	return sum
+	return sum, nil
 }
 
 func (f *flood) readMetric(name string) func() int64 {

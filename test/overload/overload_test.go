@@ -5,6 +5,7 @@ package overload
 import (
 	"flag"
 	"os"
+	"slices"
 	"sync"
 	"testing"
 
@@ -65,6 +66,13 @@ func TestOverload(t *testing.T) {
 	for _, k := range []*kind{websockets, streams} {
 		if k == websockets || *allFlag {
 			t.Run("snapshots-"+k.name, func(t *testing.T) { playSnapshots(t, program, k) })
+		}
+	}
+	for _, l := range loads {
+		for _, src := range sources {
+			if slices.Contains(l.sample, src.name) || *allFlag {
+				t.Run(l.name+"-"+src.name, func(t *testing.T) { playOutage(t, program, l, src) })
+			}
 		}
 	}
 }
