@@ -63,9 +63,9 @@ var busyMutants = []mutant{
 		in:    "resources/internal/sink", test: "TestOutageStaysWithinTheBudget", output: `want at most the budget`,
 	},
 	{
-		rule: "Feeds with a working sink go on in another's outage.", broken: "one server's sinks may take the whole overdraft",
+		rule: "The sinks at one server share a part of the overdraft.", broken: "each has its own",
 		edits: []edit{{"internal/base/footprint/overdraft.go", "if l.taken >= (quarters", "if i != 1 && l.taken >= (quarters"}},
-		in:    "resources/internal/sink", test: "TestOutageStaysWithinTheBudget", output: `not to wait`,
+		in:    "resources/internal/sink", test: "TestOutageStaysWithinTheBudget", output: `want at most the budget`,
 	},
 	{
 		rule: "A feed that waits for memory keeps its socket's messages.", broken: "it counts as caught up",
