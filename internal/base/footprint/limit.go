@@ -108,9 +108,9 @@ func (a *account) update(change func()) {
 	a.buffers.lendUpTo(memory/100*ceiling-a.others, before)
 	a.buffers.margin.Store((memory-max(limit-a.sockets, limit/2))/100*ceiling + a.windows)
 	if a.runtimeLimit > 0 {
-		// Garbage makes way for the sockets' capacity, but the collector keeps what it needs until they really fill.
-		// Buffers are cheap to collect.
-		most := min(limit, max(a.system-a.knownUnread, (a.others+a.buffered)/4*5))
+		// Garbage makes way for the sockets' capacity, but the collector keeps what it needs. Buffers are cheap to collect.
+		// It gives way further for sockets that have filled, or have grown because they are busy and so may fill at any time.
+		most := min(limit, max(min(a.system-a.knownUnread, limit-a.grown), (a.others+a.buffered)/4*5))
 		debug.SetMemoryLimit(min(max(limit-a.sockets, limit/2, 2*a.others+a.buffered/4*5), most))
 	}
 }

@@ -57,12 +57,12 @@ func TestMemoryIsWhatTheSocketsLeaveOfTheLowerLimit(t *testing.T) {
 
 // With 150 MiB of live data, the collector would like 300 of the 400, and needs 187.
 func TestCollectorMakesWayForUnreadData(t *testing.T) {
-	for unread, want := range map[int64]int64{0: 300, 150: 250, 900: 187} {
+	for _, c := range []struct{ unread, grown, want int64 }{{0, 0, 300}, {150, 0, 250}, {0, 120, 280}, {900, 0, 187}} {
 		a := newTestAccount(t, new(int64(400*mib)), math.MaxInt64)
-		a.unread.Store(unread * mib)
-		a.update(func() { a.runtimeLimit, a.others, a.sockets = math.MaxInt64, 150*mib, 900*mib })
-		if got := debug.SetMemoryLimit(-1) / mib; got != want {
-			t.Errorf("beside %d MiB of unread data: want %d for the runtime, got %d", unread, want, got)
+		a.unread.Store(c.unread * mib)
+		a.update(func() { a.runtimeLimit, a.others, a.sockets, a.grown = math.MaxInt64, 150*mib, 900*mib, c.grown*mib })
+		if got := debug.SetMemoryLimit(-1) / mib; got != c.want {
+			t.Errorf("beside %d MiB unread and %d of growth: want %d for the runtime, got %d", c.unread, c.grown, c.want, got)
 		}
 	}
 }
