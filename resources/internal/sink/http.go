@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/bits"
 	"net/http"
 	"regexp"
 	"slices"
@@ -95,8 +96,8 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 		failed.retryAfter = left
 		return &failed
 	}
-	buffer := bodyPool.Get().(*[]byte)
-	defer bodyPool.Put(buffer)
+	buffer, pool := takeBodyBuffer(batch)
+	defer pool.Put(buffer)
 	content, body, err := t.spec.encodeBody(buffer, batch)
 	if err != nil {
 		return &refusalError{err: err}
@@ -173,8 +174,22 @@ func (t *httpTarget) classifyResponse(batch []Message, resp *httpclient.Buffered
 	return batchError{failed}
 }
 
-// bodyPool holds buffers for encoded messages. Without it, these buffers are most of a busy feed's garbage.
-var bodyPool = sync.Pool{New: func() any { return new([]byte) }}
+// bodyPools hold buffers for encoded messages, which would otherwise be most of a busy feed's garbage. There is one for
+// each power of two of a batch's size. In a single pool, hundreds of gaps would each keep the buffer of a large message.
+var bodyPools [bits.UintSize]sync.Pool
+
+// takeBodyBuffer returns a buffer for batch, and the pool to return it to.
+func takeBodyBuffer(batch []Message) (*[]byte, *sync.Pool) {
+	size := 0
+	for i := range batch {
+		size += len(batch[i].Data)
+	}
+	pool := &bodyPools[bits.Len(uint(size))]
+	if buffer, isFound := pool.Get().(*[]byte); isFound {
+		return buffer, pool
+	}
+	return new([]byte), pool
+}
 
 // encodeBody returns the content type and request body for batch. It encodes into buffer, which grows as needed.
 func (h *httpSpec) encodeBody(buffer *[]byte, batch []Message) (content string, body []byte, err error) {

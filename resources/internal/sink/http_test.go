@@ -375,3 +375,16 @@ func TestHTTPBatchOfData(t *testing.T) {
 		}
 	}
 }
+
+// The budget counts a copy of what is being sent, so a small request must not hold a large buffer.
+func TestSmallBatchGetsNoLargeBuffer(t *testing.T) {
+	const large = 4 << 20
+	for range 10 { // a pool may drop a buffer
+		buffer, pool := takeBodyBuffer([]Message{{Data: make([]byte, large)}})
+		*buffer = slices.Grow(*buffer, large)
+		pool.Put(buffer)
+		if got, _ := takeBodyBuffer([]Message{{Data: []byte("a gap")}}); cap(*got) >= large {
+			t.Fatalf("want a small buffer, got %d bytes", cap(*got))
+		}
+	}
+}

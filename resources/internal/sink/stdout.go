@@ -31,7 +31,7 @@ type stdoutTarget struct {
 
 // send implements target. It writes the batch with one write.
 func (s *stdoutTarget) send(ctx context.Context, batch []Message) error {
-	buffer := bodyPool.Get().(*[]byte)
+	buffer, pool := takeBodyBuffer(batch)
 	lines, err := s.spec.appendLines((*buffer)[:0], batch)
 	if err != nil {
 		return err
@@ -40,7 +40,7 @@ func (s *stdoutTarget) send(ctx context.Context, batch []Message) error {
 		return fmt.Errorf("write to standard output: %w", err)
 	}
 	*buffer = lines
-	bodyPool.Put(buffer) // only on success: an abandoned write may still read the buffer
+	pool.Put(buffer) // only on success: an abandoned write may still read the buffer
 	return nil
 }
 
