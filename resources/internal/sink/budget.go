@@ -52,13 +52,14 @@ func (b *Buffer) updateCharge() {
 // fitsBudget reports whether the Buffer may have the given charge. The caller holds b.mu.
 func (b *Buffer) fitsBudget(charge int64) bool { return b.holding.Fits(charge, b.judgeSink) }
 
-// growQueue is fitsBudget for a further message, which is never on the overdraft. The caller holds b.mu.
+// growQueue is fitsBudget for a further message. A feed that can't wait may also have the overdraft for a second one,
+// which it would otherwise drop just because its sink has not answered the first yet. The caller holds b.mu.
 func (b *Buffer) growQueue(charge int64) bool {
-	fits := b.fitsBudget(charge)
-	if fits {
+	if b.fitsBudget(charge) {
 		b.holding.Repay()
+		return true
 	}
-	return fits
+	return !b.mayWait() && b.heldCount == 1 && !b.isSinkBlocked() && b.holding.Overdraw(charge, b.freedAt) == nil
 }
 
 // judgeSink returns the state of the sink. One that is behind still works while it accepts messages. The caller holds

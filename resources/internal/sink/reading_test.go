@@ -152,3 +152,23 @@ func TestHealthyFeedsTakeTurnsAtTheOverdraft(t *testing.T) {
 		}
 	})
 }
+
+// A feed that can't wait would lose a message that arrives before its sink has answered the last one.
+func TestSecondMessageForAWorkingSinkIsKept(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		budget, _ := exhaustBudget()
+		for name, c := range map[string]struct {
+			to   funcTarget
+			want int
+		}{"works": {acceptSlowly, 2}, "fails": {brokenTargets["fails"], 1}} {
+			v := openAt(t, budget, "http://"+name+".example/", &BufferSpec{OnFull: FullDropNewest}, c.to)
+			for range 20 {
+				_ = v.buffer.Push(t.Context(), largeItem)
+				synctest.Wait()
+			}
+			if got := v.buffer.Len(); got != c.want {
+				t.Errorf("the sink %s: want %d messages, got %d", name, c.want, got)
+			}
+		}
+	})
+}
