@@ -50,10 +50,13 @@ func (f *Feed) Hold(size int) {
 func (f *Feed) LastBlocked() time.Time { return f.buffer.Waited() }
 
 // WatchSocket is WatchConnection for a connection whose unread data counts against the node's memory.
-func (f *Feed) WatchSocket(conn net.Conn) {
+func (f *Feed) WatchSocket(conn net.Conn) { f.socket.Set(f.watchTCP(conn)) }
+
+// watchTCP calls WatchConnection for the socket underneath conn, and returns that or nil.
+func (f *Feed) watchTCP(conn net.Conn) *net.TCPConn {
 	socket := tcp.Unwrap(conn) // a wrapper would be kept alive
 	f.WatchConnection(func() bool { return socket == nil || tcp.IsEstablished(socket) })
-	f.socket.Set(socket)
+	return socket
 }
 
 // watchedResponse is the argument of WatchResponse.
@@ -66,10 +69,10 @@ type watchedResponse struct {
 // and must not block.
 func (f *Feed) WatchResponse(resp *httpclient.Response, onClose func(reason error)) (stop func()) {
 	f.response.Store(&watchedResponse{resp, onClose})
-	if f.WatchSocket(resp.Conn); resp.Window > 0 {
-		f.socket.Set(nil) // other responses share it, and it is always read
-		footprint.CountWindow(resp.Window)
+	if socket := f.watchTCP(resp.Conn); resp.Window == 0 { // HTTP/2 responses share theirs, and it is always read
+		f.socket.Set(socket)
 	}
+	footprint.CountWindow(resp.Window)
 	return func() {
 		f.response.Store(nil)
 		f.socket.Set(nil)
