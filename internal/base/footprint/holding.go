@@ -9,7 +9,7 @@ type Holding struct {
 
 	budgeted, overdrawn int64      // in bytes
 	taken               int64      // from each level
-	levels              *[3]*level // nil until the first Overdraw
+	levels              *[3]*level // nil until memory has been short for it
 	isBlocked           bool
 }
 
@@ -22,10 +22,31 @@ func (h *Holding) Fits(charge int64, judgeSink func() SinkState) bool {
 }
 
 // FitsFirst is Fits for a feed that is about to read while it has nothing queued. If many do, and their sink is down,
-// all their connections fill too. So such feeds leave the Budget's margin free, and have only an equal share.
+// all their connections fill too. So such feeds have only an equal share, and leave the Budget's margin free unless
+// their sink is seen to work.
 func (h *Holding) FitsFirst(charge int64) bool {
 	b := h.Budget
-	return h.fitsBesideMargin(charge) || charge <= (b.FindFree()-b.findMargin())/max(b.users.Load(), 1)
+	if h.fitsBesideMargin(charge) || charge <= (b.FindFree()-b.findMargin())/max(b.users.Load(), 1) {
+		return true
+	}
+	h.join()
+	return h.levels[0].works.Load() && b.Covers(charge-h.budgeted)
+}
+
+// RecordAccepted says that the sink has accepted messages.
+func (h *Holding) RecordAccepted() {
+	if h.levels != nil {
+		h.levels[0].works.Store(true)
+	}
+}
+
+// join gives h its levels, unless it has them.
+func (h *Holding) join() {
+	if h.levels == nil {
+		h.Budget.overdraft.mu.Lock()
+		defer h.Budget.overdraft.mu.Unlock()
+		h.levels = h.Budget.overdraft.join(h.Sink, h.Server)
+	}
 }
 
 // fitsBesideMargin reports whether the budget covers the given charge, and its margin too.
@@ -57,6 +78,9 @@ func (h *Holding) Set(charge int64) {
 
 // SetBlocked says whether the sink fails or lags.
 func (h *Holding) SetBlocked(isBlocked bool) {
+	if isBlocked && !h.isBlocked && h.levels != nil {
+		h.levels[0].works.Store(false)
+	}
 	if h.taken == 0 || isBlocked == h.isBlocked {
 		h.isBlocked = isBlocked
 		return
@@ -71,12 +95,10 @@ func (h *Holding) SetBlocked(isBlocked bool) {
 // Overdraw is Set with the growth on the overdraft, unless that is refused. acceptedAt is when the sink last accepted a
 // message of this feed.
 func (h *Holding) Overdraw(charge int64, acceptedAt time.Time) *Refusal {
+	h.join()
 	o := &h.Budget.overdraft
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if h.levels == nil {
-		h.levels = o.join(h.Sink, h.Server)
-	}
 	h.split(h.Charge(), h.Charge()) // feeds that wait must not keep each other waiting
 	refusal := o.judge(h.levels, acceptedAt)
 	if refusal == nil {

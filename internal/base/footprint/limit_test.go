@@ -90,6 +90,28 @@ func TestFirstMessagesLeaveRoomForTheConnections(t *testing.T) {
 	}
 }
 
+// A thousand healthy feeds with large messages and a distant sink need the whole budget.
+func TestWorkingSinkMayUseTheMargin(t *testing.T) {
+	a := newTestAccount(t, new(int64(800*mib)), 800*mib)
+	a.update(func() { a.sockets = 900 * mib })
+	a.buffers.users.Store(100)
+	first, second, other := &Holding{Budget: &a.buffers}, &Holding{Budget: &a.buffers}, &Holding{Budget: &a.buffers, Sink: 1}
+	for _, step := range []struct {
+		name   string
+		change func()
+		want   bool
+	}{
+		{"untried", func() { first.FitsFirst(300 * mib) }, false},
+		{"it has accepted another feed's message", first.RecordAccepted, true},
+		{"it has blocked that feed", func() { first.SetBlocked(true) }, false},
+	} {
+		step.change()
+		if got := second.FitsFirst(300 * mib); got != step.want || second.FitsFirst(341*mib) || other.FitsFirst(300*mib) {
+			t.Errorf("%s: want %t for the margin, and nothing beyond the budget or for another sink, got %t", step.name, step.want, got)
+		}
+	}
+}
+
 // Twice the buffers must fit, because this program has not told its collector of the limit.
 func TestBuffersFollowARaisedLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

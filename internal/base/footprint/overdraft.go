@@ -36,6 +36,7 @@ type level struct {
 	blocked int           // the Holdings that have taken some, and whose sink is blocked
 	users   int           // the Holdings that refer to it
 	freed   chan struct{} // wakes one waiting feed
+	works   atomic.Bool   // of a sink: it has accepted messages since it last blocked a feed
 }
 
 // add changes what was taken from the level with the given index, and returns the change for the next one. A charge can

@@ -100,8 +100,7 @@ func (b *Buffer) finishLone(l *loneMessage, err error) {
 	}
 	b.seq++
 	b.subtractItem(&l.element.item)
-	b.freedAt = time.Now()
-	b.announceRoom()
+	b.releaseSent()
 	b.setFlag(&b.lagging, b.lagging && b.delivering)
 	b.owner.Sent(b.seq)
 	if !b.delivering {

@@ -162,7 +162,14 @@ func (b *Buffer) releaseBatch(batch []element) {
 		}
 	}
 	clear(batch) // release the data to the garbage collector
-	b.freedAt = time.Now()
+	b.releaseSent()
+}
+
+// releaseSent records that the sink has finished messages, and frees their room. The caller holds b.mu.
+func (b *Buffer) releaseSent() {
+	if b.freedAt = time.Now(); !b.isSinkFailing() {
+		b.holding.RecordAccepted()
+	}
 	b.announceRoom()
 }
 
