@@ -98,7 +98,7 @@ func TestHoldingsAddUp(t *testing.T) {
 			}
 		}
 		if got := b.overdraft.levels[0]; b.Used() != sum || got != nil && (got.taken > node.taken || (got.taken > 0) != (node.taken > 0) || got.blocked != node.blocked) {
-			t.Fatalf("step %d: want %d bytes and %+v, got %d and %+v", step, sum, node, b.Used(), got)
+			t.Fatalf("step %d: want %d bytes and %+v, got %d and %+v", step, sum, &node, b.Used(), got)
 		}
 	}
 	for i := range holdings {
