@@ -33,7 +33,7 @@ import (
 //
 // f runs under the lock name, so runs never overlap. The rules of [Node.Lock] apply to f and its context, except that
 // the context outlasts ctx by [Options.FinishTimeout]. If f stops early, it should return the context's error, so that
-// the run is recorded as interrupted.
+// the run is recorded as interrupted. [Node.LockEpoch] returns the run's fencing token.
 //
 // Cron continues through failed runs and etcd outages. It returns nil when ctx ends, or [ErrClosed] when the node is
 // closed, in both cases after f has returned. It fails immediately if schedule is invalid or never fires, or if etcd

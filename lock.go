@@ -42,6 +42,15 @@ func (n *Node) TryLock(ctx context.Context, name string, f func(ctx context.Cont
 	return n.runLocked(ctx, n.core().Locker().TryLock, name, f)
 }
 
+// LockEpoch returns the fencing token of the lock name, given the context of the function that holds it. The function
+// of [Node.Cron] gets its run's token this way, with the schedule's name. For any other context, LockEpoch returns 0.
+func (n *Node) LockEpoch(ctx context.Context, name string) int64 {
+	if lock := n.core().Control().EnclosingLock(ctx, name); lock != nil {
+		return lock.Epoch
+	}
+	return 0
+}
+
 type lockedFunc = func(ctx context.Context, epoch int64) error
 
 // runLocked calls f under the lock name. acquire is the Lock or TryLock method of the node's Locker.

@@ -68,6 +68,39 @@ func TestCronContinuesThroughFaults(t *testing.T) {
 	})
 }
 
+// The epochs of a schedule's runs and of the lock with its name form one rising sequence.
+func TestEachRunOfCronHasAnEpoch(t *testing.T) {
+	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
+		var last int64
+		expectHigher := func(epoch int64) {
+			t.Helper()
+			if epoch <= last {
+				t.Errorf("got the epoch %d after %d", epoch, last)
+			}
+			last = epoch
+		}
+		epochs := make(chan int64, 10)
+		for _, id := range []string{"a", "b"} {
+			n := c.Start(id, nil)
+			go func() {
+				_ = n.Cron(t.Context(), "x", "* * * * *", func(ctx context.Context, _ time.Time) error {
+					if other := n.LockEpoch(ctx, "y"); other != 0 {
+						t.Errorf("got the epoch %d for a lock that is not held", other)
+					}
+					epochs <- n.LockEpoch(ctx, "x")
+					return nil
+				})
+			}()
+			expectHigher(<-epochs)
+			expectHigher(<-epochs)
+			if err := n.Lock(t.Context(), "x", func(_ context.Context, epoch int64) error { expectHigher(epoch); return nil }); err != nil {
+				t.Fatal(err)
+			}
+			n.Kill()
+		}
+	})
+}
+
 func TestCronRefusesBadCalls(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
 		n := c.Start("a", nil)
