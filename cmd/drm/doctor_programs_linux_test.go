@@ -163,3 +163,18 @@ func TestDoctorComparesOnlyReplicas(t *testing.T) {
 	_, of = callDoctor(t, s.env)
 	expectFinding(t, of("versions"), diagnose.Warning, `version is "v1" on jobs; "v3" on newer`)
 }
+
+func TestDoctorNamesTheSingletonThatTwoApplicationsShare(t *testing.T) {
+	t.Parallel()
+	s := newTestCluster(t)
+	for _, name := range []string{"shop", "billing"} {
+		s.startProgram(drm.Options{ID: name, Version: name + "-v1"}, func(n *drm.Node) http.Handler {
+			n.Singleton("outbox", idleUntilDone)
+			return n.Handler()
+		})
+	}
+	_, of := callDoctor(t, s.env)
+	if got := of("versions").Remedy; !strings.Contains(got, "both use the singleton outbox:") || !strings.Contains(got, "prefix") {
+		t.Errorf("want a remedy that names the singleton and the prefix, got %q", got)
+	}
+}

@@ -14,7 +14,8 @@ import (
 // A singleton is the resource singleton/NAME. Its spec requires a label that only the nodes which declare it have, and
 // those nodes create the resource whenever it is missing.
 const (
-	singletonKind = "singleton"
+	// SingletonKind is the kind of all singletons.
+	SingletonKind = "singleton"
 	// SingletonLabel and a name make the label of the nodes that declare that singleton.
 	SingletonLabel = "drm.singleton."
 )
@@ -31,7 +32,7 @@ func (n *Node) Singleton(name string, runner cluster.Runner) {
 	s := &n.singletons
 	n.checkRegistration("declare singleton", name, s.runners, runner)
 	if s.runners == nil {
-		n.Handle(singletonKind, s)
+		n.Handle(SingletonKind, s)
 		s.node, s.runners = n, map[string]cluster.Runner{}
 	}
 	s.runners[name] = runner
@@ -68,7 +69,7 @@ func (s *singletons) Run(ctx context.Context, c cluster.Claim) error {
 		<-ctx.Done()
 	default:
 		s.node.log.Warn("a singleton has returned nil, so it is done and no process will run it again",
-			"kind", singletonKind, "resource", c.Key.ID, "hint", "drm restart runs it again with its saved values")
+			"kind", SingletonKind, "resource", c.Key.ID, "hint", "drm restart runs it again with its saved values")
 	}
 	return nil
 }
@@ -77,7 +78,7 @@ func (s *singletons) Run(ctx context.Context, c cluster.Claim) error {
 func (s *singletons) createMissing(ctx context.Context) error {
 	for warned := false; len(s.runners) > 0 && ctx.Err() == nil; {
 		for name := range s.runners {
-			key := cluster.Key{Kind: singletonKind, ID: name}
+			key := cluster.Key{Kind: SingletonKind, ID: name}
 			if info, _, err := s.node.loop.Load().Resource(ctx, key); err != nil || info.SpecRev != 0 {
 				continue
 			}
@@ -85,7 +86,7 @@ func (s *singletons) createMissing(ctx context.Context) error {
 			_, err := s.node.control.Replace(ctx, cluster.Record{Path: cluster.ResourcePath(key)}, spec)
 			refused := errors.Is(err, cluster.ErrRefused) // the node logs an outage
 			if refused && !warned {
-				s.node.log.Warn("a singleton can't be created; retrying", "kind", singletonKind, "resource", name, "err", err)
+				s.node.log.Warn("a singleton can't be created; retrying", "kind", SingletonKind, "resource", name, "err", err)
 			}
 			warned = refused
 		}

@@ -35,7 +35,7 @@ func (d *doctor) compareReplicas(nodes []cluster.Node, flags map[string]map[stri
 				values[name][n.ID], hasFlags = value, true
 			}
 		}
-		sameVersions = d.checkConsistent("versions", "version", "finish the upgrade; a release works beside the one before it in the meantime", versions) && sameVersions
+		sameVersions = d.checkConsistent("versions", "version", adviseOnVersions(replicas[program][0]), versions) && sameVersions
 		for _, name := range slices.Sorted(maps.Keys(values)) {
 			sameFlags = d.checkConsistent("flags", "--"+name, "use the same value on these nodes, or a resource's behaviour depends on its holder", values[name]) && sameFlags
 		}
@@ -52,21 +52,42 @@ func (d *doctor) compareReplicas(nodes []cluster.Node, flags map[string]map[stri
 	}
 }
 
-// identifyProgram returns a text that is equal for the nodes that run the same program, judging by their own kinds and
-// singletons. The built-in kinds don't count, because they differ between releases of drm run. flags is nil unless the
-// node has responded.
-func identifyProgram(n cluster.Node, flags map[string]string) string {
-	own := slices.DeleteFunc(slices.Clone(n.Kinds), control.IsBuiltIn)
-	for label := range n.Labels {
-		if strings.HasPrefix(label, node.SingletonLabel) {
-			own = append(own, label)
-		}
+// adviseOnVersions returns the remedy for different versions among the nodes that look like n. Doctor can't tell two
+// versions of one application from two applications that use the same names.
+func adviseOnVersions(n cluster.Node) string {
+	names := listOwnNames(n)
+	if len(names) == 0 {
+		return "finish the upgrade; a release works beside the one before it in the meantime"
 	}
-	if len(own) == 0 && flags != nil && len(flags) == 0 {
+	return fmt.Sprintf("if these are different applications, they take each other's work, because both use %s: rename that in one, "+
+		"or give each its own prefix; if they are one application, finish its upgrade", strings.Join(names, " and "))
+}
+
+// identifyProgram returns a text that is equal for the nodes that run the same program. flags is nil unless the node
+// has responded.
+func identifyProgram(n cluster.Node, flags map[string]string) string {
+	names := listOwnNames(n)
+	if len(names) == 0 && flags != nil && len(flags) == 0 {
 		return "a Go program with only the built-in kinds"
 	}
-	slices.Sort(own)
-	return strings.Join(own, ",")
+	return strings.Join(names, ",")
+}
+
+// listOwnNames returns the sorted kinds and singletons that n's program has named. The built-in kinds don't count,
+// because they differ between releases of drm run.
+func listOwnNames(n cluster.Node) (names []string) {
+	for _, kind := range n.Kinds {
+		if !control.IsBuiltIn(kind) && kind != node.SingletonKind {
+			names = append(names, "the kind "+kind)
+		}
+	}
+	for label := range n.Labels {
+		if name, ok := strings.CutPrefix(label, node.SingletonLabel); ok {
+			names = append(names, "the singleton "+name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // checkConsistent reports whether all nodes have the same value in byNode. If not, it records a warning that lists the
