@@ -28,8 +28,8 @@ var ErrUnknownOutcome = state.ErrUnknownOutcome
 // constructs itself, Err, Save and Load return ErrFenced; use package drmtest to test a handler.
 type Resource struct {
 	Kind, ID string
-	// Epoch is a fencing token: it increases with each call of Hold for this resource, in any process. Send it with
-	// writes to a system that can reject an epoch lower than the highest one it has seen.
+	// Epoch is a fencing token: it increases with each call of Hold for this resource, in any process. Store it in
+	// another system before reading from that system, and make each write depend on it, as examples/ledger does.
 	Epoch int64
 	Spec  json.RawMessage
 

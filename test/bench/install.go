@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/drm-cluster/drm/internal/testing/builddir"
+	"github.com/drm-cluster/drm/internal/testing/postgrestest"
 )
 
 // installPeers builds the peers of the named parts, and returns their directory, which is kept for later runs. It first
@@ -56,7 +57,7 @@ func installPeers(ctx context.Context, names []string) (string, error) {
 // checkPrograms returns an error for each missing program that the workload needs.
 func (w *workload) checkPrograms() (err error) {
 	if slices.Contains(w.peers, river) {
-		_, err = findPostgres()
+		_, err = postgrestest.FindPrograms()
 	}
 	if slices.Contains(w.peers, nodeScript) {
 		err = errors.Join(err, checkProgram("node"), checkProgram("npm"))

@@ -33,6 +33,7 @@ import (
 type program struct {
 	t            *testing.T
 	binary, etcd string
+	env          []string  // of the next process, besides etcd's address
 	stdout       *os.File  // of all its processes
 	client       *drm.Node // holds nothing
 }
@@ -45,13 +46,18 @@ func buildProgram(t *testing.T, name string) *program {
 	if err != nil {
 		t.Fatalf("build %s: %v\n%s", name, err, out)
 	}
-	p.etcd, p.stdout = etcdtest.Start(t).Endpoints()[0], createAppendFile(t)
-	p.client, err = drm.Open(t.Context(), drm.Options{ID: "test", Endpoints: []string{p.etcd}})
+	return p.withNewEtcd()
+}
+
+// withNewEtcd returns the same program in a cluster of its own.
+func (p *program) withNewEtcd() *program {
+	etcd := etcdtest.Start(p.t).Endpoints()
+	client, err := drm.Open(p.t.Context(), drm.Options{ID: "test", Endpoints: etcd})
 	if err != nil {
-		t.Fatal(err)
+		p.t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = p.client.Close() })
-	return p
+	p.t.Cleanup(func() { _ = client.Close() })
+	return &program{t: p.t, binary: p.binary, etcd: etcd[0], stdout: createAppendFile(p.t), client: client}
 }
 
 func createAppendFile(t *testing.T) *os.File {
@@ -71,7 +77,7 @@ func (p *program) start(args ...string) (kill func()) {
 		p.t.Fatal(err)
 	}
 	cmd := exec.Command(p.binary, args...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = []string{"ETCDCTL_ENDPOINTS=" + p.etcd}, p.stdout, p.t.Output()
+	cmd.Env, cmd.Stdout, cmd.Stderr = append([]string{"ETCDCTL_ENDPOINTS=" + p.etcd}, p.env...), p.stdout, p.t.Output()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		p.t.Fatal(err)

@@ -1,0 +1,2 @@
+// Package postgrestest runs PostgreSQL on Linux, for tests and benchmarks.
+package postgrestest
