@@ -14,7 +14,7 @@
 //
 //   - One connection per tenant, account or device: [Node.Handle] with [Typed]. Define the resources with [Node.Sync],
 //     or with [Node.Put] and [Node.Remove]. Keep a cursor with [Resource.Save] and [Resource.Load].
-//   - One background worker, in place of leader election: [Node.Singleton].
+//   - One background job, in place of leader election: [Node.Singleton].
 //   - Find the process that holds a resource, or show its health: [Node.Get], [Node.List] and [Node.Watch].
 //   - A job on a schedule: [Node.Cron].
 //   - A critical section, such as a migration: [Node.Lock] and [Node.TryLock].

@@ -194,7 +194,7 @@ func newWork(p process) *cobra.Command {
 		Use:   "work KIND [flags] -- COMMAND [ARG...]",
 		Short: "Run a node that starts a command for each resource of a kind",
 		Long:  workHelp,
-		Example: "  drm work feed -- python3 worker.py        # on every machine\n" +
+		Example: "  drm work feed -- python3 feed.py          # on every machine\n" +
 			"  drm put feed/btc '{\"symbol\":\"BTC\"}'      # one of them starts worker.py for it",
 		Annotations: map[string]string{daemonAnnotation: "true"},
 		RunE: func(*cobra.Command, []string) (err error) {

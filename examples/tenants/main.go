@@ -31,8 +31,9 @@ var (
 	interval = flag.Duration("interval", 10*time.Second, "how often to read the list")
 )
 
-// options let a token refresh finish during a stop. The price is a slower failover from a lost machine: about one
-// second more for each second of StopTimeout. Have your service manager wait for DrainTimeout before it kills.
+// options let a token refresh finish during a stop. The price of this StopTimeout of 13 s is a slower failover from a
+// lost machine: 17 s instead of 5 s, and 37 s instead of 12 s if that machine also ran etcd's leader. Have your service
+// manager wait for DrainTimeout before it kills.
 var options = drm.Options{
 	StopTimeout:  rotationTimeout + time.Second,
 	DrainTimeout: time.Minute, // handlers that remain after it can't Save

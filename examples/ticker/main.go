@@ -4,6 +4,9 @@ package main
 import (
 	"context"
 	"log"
+	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/drm-cluster/drm"
@@ -11,12 +14,16 @@ import (
 
 func main() {
 	drm.Supervise() // optional: failover after a crash takes milliseconds
-	node, err := drm.Open(context.Background(), drm.Options{})
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	node, err := drm.Open(ctx, drm.Options{})
 	if err != nil {
 		log.Fatal(err)
 	}
 	node.HandleFunc("ticker", tick)
-	log.Fatal(node.Run(context.Background()))
+	if err := node.Run(ctx); err != nil { // after a signal, hands the resources over and returns nil
+		log.Fatal(err)
+	}
 }
 
 // tick runs in exactly one of the processes, for each ticker.

@@ -11,7 +11,7 @@ import (
 
 const (
 	// restartDelay is the time from a clean exit to the next start. It doesn't grow after quick exits, because drm can't
-	// tell a broken worker from one whose queue is so busy that it reaches its limit of jobs at once.
+	// tell a broken command from one whose queue is so busy that it reaches its limit of jobs at once.
 	restartDelay = time.Second
 	// minHealthyRun is the duration below which a run is a quick exit. The monitor's first check of a run clears the
 	// report of earlier quick exits, so the two durations are equal.
