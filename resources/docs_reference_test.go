@@ -53,7 +53,13 @@ func TestDocsReference(t *testing.T) {
 			root := loadSchema(t, kind)
 			p.linkEqualFields(root, common, "[Common fields](common.md)")
 			if kind == "source" {
-				p.linkEqualFields(root, loadSchema(t, "http_poll"), "As in [`http_poll`](http_poll.md)")
+				poll := loadSchema(t, "http_poll")
+				p.linkEqualFields(root, poll, "As in [`http_poll`](http_poll.md)")
+				p.models = map[string]model{"pagination": {poll.Properties["pagination"], "As in [`http_poll`](http_poll.md#pagination)"}}
+			}
+			if request := root.Properties["url_from"]; request != nil {
+				same := model{request, "Described under [`url_from`](#url_from)"}
+				p.models = map[string]model{"keepalive_http": same, "subscribe_http": same}
 			}
 			p.writeFields(root)
 		})
@@ -90,6 +96,13 @@ func TestDocsReferenceDefaults(t *testing.T) {
 type referencePage struct {
 	strings.Builder
 	shared map[string]*schemaNode // objects that get a link in place of their fields
+	models map[string]model       // by the name of a section
+}
+
+// model is an object that is described elsewhere. A section links to it in place of the fields that are the same.
+type model struct {
+	object *schemaNode
+	link   string
 }
 
 // linkEqualFields removes the fields from n that are the same in other, and lists their names after link.
@@ -119,6 +132,9 @@ func (p *referencePage) writeFields(n *schemaNode) {
 	for _, name := range objects {
 		field := n.Properties[name]
 		fmt.Fprintf(p, "\n## `%s`\n\n%s\n", name, formatProse(field.Description))
+		if m, ok := p.models[name]; ok {
+			p.linkEqualFields(field.findObject(), m.object, m.link)
+		}
 		if field.hasTypes() {
 			p.writeTypes("###", name, field)
 		} else {

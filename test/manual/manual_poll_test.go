@@ -84,7 +84,7 @@ var pollScenarios = scenarios{
 }
 
 var pollRecipeScenarios = scenarios{
-	"Changes of some members": func(s *stage) {
+	"Changes of some fields": func(s *stage) {
 		s.put("http_poll")
 		for _, row := range []string{"007,1.50,9", "007,1.50,8", "007,1.75,7"} {
 			s.expectRequest("GET /prices.csv").respond("sku,Unit price,stock\n" + row + "\n")
