@@ -144,7 +144,7 @@ func (p *referencePage) writeFields(n *schemaNode) {
 }
 
 // writeTypes writes an object whose fields depend on its member "type": first the fields of all types, then a section
-// for each type that has more. level is the prefix of the headings.
+// for each type that has more. Types with the same fields share one. level is the prefix of the headings.
 func (p *referencePage) writeTypes(level, name string, n *schemaNode) {
 	selector := &schemaNode{Type: "string", Description: n.AnyOf[0].Properties["type"].Description}
 	for _, one := range n.AnyOf {
@@ -161,11 +161,18 @@ func (p *referencePage) writeTypes(level, name string, n *schemaNode) {
 		}
 	}
 	p.writeTable(slices.DeleteFunc(slices.Clone(rows[0]), func(row string) bool { return count[row] < len(rows) }))
+	var tables []string
+	owners := map[string][]string{} // by table
 	for i, typeName := range selector.Enum {
-		if own := slices.DeleteFunc(rows[i], func(row string) bool { return count[row] == len(rows) }); len(own) > 0 {
-			fmt.Fprintf(p, "\n%s Type `%s`\n", level, typeName)
-			p.writeTable(own)
+		table := strings.Join(slices.DeleteFunc(rows[i], func(row string) bool { return count[row] == len(rows) }), "")
+		if table != "" && owners[table] == nil {
+			tables = append(tables, table)
 		}
+		owners[table] = append(owners[table], typeName)
+	}
+	for _, table := range tables {
+		fmt.Fprintf(p, "\n%s Type `%s`\n", level, strings.Join(owners[table], "` or `"))
+		p.writeTable([]string{table})
 	}
 }
 
