@@ -30,12 +30,15 @@ func (s segment[E]) isReceived() bool {
 // otherQuotes escapes, within the strings of a JSON value, the quotes that JSON leaves alone.
 var otherQuotes = strings.NewReplacer("'", `\u0027`, "`", `\u0060`)
 
-// isStructure reports whether r can end a string, a line or a frame in some format.
-func isStructure(r rune) bool { return strings.ContainsRune("\"'`\\", r) || unicode.IsControl(r) }
+// hasStructure reports whether text can end a string, a line or a frame in some format, or escape the character after
+// it. Any other backslash affects only text itself, as in ActiveMQ's id ID\cbroker-1 in a STOMP header.
+func hasStructure(text string) bool {
+	return strings.ContainsAny(text, "\"'`") || strings.ContainsFunc(text, unicode.IsControl) || strings.HasSuffix(text, `\`)
+}
 
 // FillMessage is Fill for a message or a body, in which a received value must not become structure. Outside double
-// quotes, no escape suits every format. So received text with a quote, a backslash or a control character is an error
-// there, unless it is the whole message. An object, a list and the result of toJSON are one JSON value on one line.
+// quotes, no escape suits every format. So received text with a quote, a final backslash or a control character is an
+// error there, unless it is the whole message. An object, a list and the result of toJSON are one JSON value on one line.
 func (t Template[E]) FillMessage(values E, secrets map[string]specs.Secret) (string, error) {
 	if len(t) == 1 {
 		return t.Fill(values, secrets)
@@ -46,11 +49,11 @@ func (t Template[E]) FillMessage(values E, secrets map[string]specs.Secret) (str
 			return "", err
 		}
 		text, err := p.encode(value)
-		if err != nil || p.mode != fillRaw || !strings.ContainsFunc(text, isStructure) || !p.isReceived() || p.expression.IsChoice() {
+		if err != nil || p.mode != fillRaw || !hasStructure(text) || !p.isReceived() || p.expression.IsChoice() {
 			return text, err
 		}
 		if _, isText := value.(string); isText && !p.expression.IsJSON() {
-			return "", fmt.Errorf("fill in ${%s}: the value has a quote, a backslash or a control character, which could change the message; "+
+			return "", fmt.Errorf("fill in ${%s}: the value has a quote, a final backslash or a control character, which could change the message; "+
 				"put the placeholder between double quotes, or encode the value, as in ${toJSON(%[1]s)}", p.expression)
 		}
 		var line bytes.Buffer

@@ -14,7 +14,7 @@ func TestReceivedValueIsNoStructure(t *testing.T) {
 	const (
 		member  = `hi","admin":"yes`
 		escaped = `hi\",\"admin\":\"yes`
-		refused = "the value has a quote, a backslash or a control character"
+		refused = "the value has a quote, a final backslash or a control character"
 	)
 	object := map[string]any{"a": "it's\n"}
 	for _, c := range []struct {
@@ -36,6 +36,7 @@ func TestReceivedValueIsNoStructure(t *testing.T) {
 		{`{"ack":${data}}`, "7", `{"ack":7}`},
 		{"ACK\nid:${data}\n\n\x00", "1\nadmin:yes", refused},
 		{"ACK\nid:${data}\n\n\x00", "a:b ä", "ACK\nid:a:b ä\n\n\x00"},
+		{"ACK\nid:${data}\n\n\x00", `ID\cbroker-1\c7`, "ACK\nid:" + `ID\cbroker-1\c7` + "\n\n\x00"}, // STOMP 1.2 escapes a colon
 		{`ack('${data}')`, `','`, refused},
 		{`ack('${data}')`, `\`, refused},
 		{`ack ${'"' + data + '"'}`, "a", refused},
