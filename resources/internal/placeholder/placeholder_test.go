@@ -82,7 +82,6 @@ func TestValuesAreEscapedForTheirPlace(t *testing.T) {
 		{FormType, "a=1${'&b=' + value}", "2", "a=1&b=2"},
 		{FormType, `{"a": "=${value}", "t": "${time}"}`, `"&`, `{"a":"=\"&","t":"` + at + `"}`},
 		{"application/json", ` {"n": ${1}, "\"": "${value}", "t": "${time}"}`, `a"b`, ` {"n": 1, "\"": "a\"b", "t": "` + at + `"}`},
-		{"application/json", `["${join(value, '","')}", ${1}]`, []any{"a", "b"}, `["a\",\"b", 1]`},
 		{"text/plain", `say "${value}"`, `a"b`, `say "a\"b"`},
 		{"application/json", `{"t": ${time}, "v": ${value}}`, nil, `{"t": "` + at + `", "v": null}`},
 	} {

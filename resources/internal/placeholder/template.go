@@ -361,6 +361,10 @@ func (s segment[E]) encode(value any) (string, error) {
 			return "", err
 		}
 		text = string(raw)
+	case s.mode == fillInQuotes:
+		if err := s.refuseOwnStructure(text, `","`); err != nil {
+			return "", err
+		}
 	}
 	if s.mode == fillInString || s.mode == fillInQuotes {
 		text = escapeJSONString(text)

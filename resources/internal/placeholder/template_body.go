@@ -62,6 +62,19 @@ func (t Template[E]) FillMessage(values E, secrets map[string]specs.Secret) (str
 	})
 }
 
+// refuseOwnStructure returns an error if text, a value of s that is about to be escaped, has a literal of the expression
+// that contains one of marks. With '<a>' + cursor + '</a>', a server would get no element, and might not complain.
+func (s segment[E]) refuseOwnStructure(text string, marks ...string) error {
+	for _, mark := range marks {
+		isWritten := func(literal string) bool { return strings.Contains(literal, mark) && strings.Contains(text, literal) }
+		if s.expression != nil && strings.Contains(s.expression.String(), mark) && slices.ContainsFunc(expr.ListLiteralTexts(s.expression.String()), isWritten) {
+			return fmt.Errorf("fill in ${%s}: its own %s would be escaped; write tags and quotes outside the placeholder, "+
+				"as in <a>${cursor}</a>, and a list as ${toJSON(…)}", s.expression, mark)
+		}
+	}
+	return nil
+}
+
 // FillForm is Fill for a URL-encoded form: it escapes the values of fields, unless the spec has escaped them. A
 // placeholder that doesn't follow "name=" may stand for whole fields, and is filled in unchanged. So is an expression
 // that begins another field with a "&" of its own, as in a=1${cursor == "" ? "" : "&b=" + cursor}.
@@ -119,7 +132,7 @@ func (t Template[E]) FillXML(values E, secrets map[string]specs.Secret) (string,
 		case p.isReceived() || !isXMLContent(text):
 			var escaped strings.Builder
 			_ = xml.EscapeText(&escaped, []byte(text)) // a Builder never fails
-			text = escaped.String()
+			text, err = escaped.String(), p.refuseOwnStructure(text, "</", "/>")
 		}
 		tail = tail[max(0, len(tail)-len(openCDATA)):] + text
 		if opened, closed := strings.LastIndex(tail, openCDATA), strings.LastIndex(tail, closeCDATA); opened != closed {

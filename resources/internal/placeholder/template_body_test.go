@@ -68,3 +68,24 @@ func TestReceivedValueIsNoStructure(t *testing.T) {
 		}
 	}
 }
+
+// Escaped, the tags or quotes that an expression writes itself would make a valid request with another meaning.
+func TestOwnStructureIsRefused(t *testing.T) {
+	for source, isRefused := range map[string]bool{
+		`<q>${'<after>' + data + '</after>'}</q>`:                  true,
+		`<q>${data == '' ? '' : '<after id="' + data + '"/>'}</q>`: true,
+		`42["sub",["${join([data, data], '","')}"]]`:               true,
+		`<q><![CDATA[${'<b>' + data + '</b>'}]]></q>`:              false,
+		`<q>${'<page>' + string(1) + '</page>'}</q>`:               false,
+		`42["sub","${join([data, data], ",")}"]`:                   false,
+	} {
+		var reply Template[replyEnv]
+		if err := reply.UnmarshalText([]byte(source)); err != nil {
+			t.Fatal(err)
+		}
+		got, err := Filler[replyEnv]{Values: replyEnv{Data: `a","b`}}.FillText(reply)
+		if (err != nil) != isRefused || isRefused && !strings.Contains(err.Error(), "would be escaped") {
+			t.Errorf("%s: got %q, %v; want a refusal: %t", source, got, err, isRefused)
+		}
+	}
+}
