@@ -24,11 +24,18 @@ const adviceCharset = `set charset to its encoding, such as "windows-1252" (west
 var xmlEncoding = regexp.MustCompile(`^\s*<\?xml\s[^>]*?encoding\s*=\s*["']([^"']+)`)
 
 // decodeBody returns a body in UTF-8, without a byte order mark. Its charset is the spec's, else the mark's, else the
-// content type's, else the XML declaration's, and otherwise UTF-8. After an error, the text is only good for messages.
+// content type's, else the XML declaration's, and otherwise UTF-8. But servers label UTF-8 with their default, so a body
+// that is valid UTF-8 is read as such, unless it has no mark and the spec names another charset. After an error, the
+// text is only good for messages.
 func (s *spec) decodeBody(body []byte, contentType string) ([]byte, error) {
 	marked, body := cutMark(body)
+	// UTF-16 and ISO-2022-JP can be valid UTF-8 too, but then have the bytes NUL or ESC.
+	if cmp.Or(marked, s.Charset, "utf-8") == "utf-8" && utf8.Valid(body) && bytes.IndexByte(body, 0) < 0 && bytes.IndexByte(body, '\x1b') < 0 {
+		return body, nil
+	}
+	declared := s.declaredCharset(body)
 	_, params, _ := mime.ParseMediaType(contentType) // a malformed one names no charset
-	label := cmp.Or(s.Charset, marked, params["charset"], s.declaredCharset(body), "utf-8")
+	label := cmp.Or(s.Charset, marked, params["charset"], declared, "utf-8")
 	if isUTF16(label) && isUTF16(marked) { // "utf-16" leaves the byte order to the mark
 		label = marked
 	}
@@ -38,6 +45,10 @@ func (s *spec) decodeBody(body []byte, contentType string) ([]byte, error) {
 		err = fmt.Errorf("the body is not in %.50q, but seems to be UTF-16 or binary; %s", label, adviceCharset)
 	case isUTF16(label) && s.Charset+marked == "" && bytes.IndexByte(body, 0) < 0: // in UTF-16, each ASCII character has a NUL
 		err = fmt.Errorf("the body is not in %.50q, although the response says so; %s", label, adviceCharset)
+	case err == nil && s.Charset+marked == "" && declared != "" && !strings.EqualFold(declared, label) && !isUTF16(declared):
+		if other, invalid := convertCharset(body, declared); invalid == nil && !bytes.Equal(other, doc) {
+			err = fmt.Errorf("the response's Content-Type names %.50q, but the XML declaration %.50q; %s", label, declared, adviceCharset)
+		}
 	}
 	return doc, err
 }

@@ -32,18 +32,25 @@ func respondAs(contentType, body string) http.HandlerFunc {
 
 func declare(label string) string { return `<?xml version="1.0" encoding = '` + label + `'?>` }
 
-// The charset is the spec's, else the mark's, else the header's, else the declaration's, and otherwise UTF-8.
+// The charset is the spec's, else the mark's, else UTF-8 if the body is valid in it, else the header's or the declaration's.
 func TestDecodeBody(t *testing.T) {
 	le := func(text string) string { return encodeUTF16(binary.LittleEndian, text) }
 	be := func(text string) string { return encodeUTF16(binary.BigEndian, text) }
 	for name, c := range map[string]struct{ spec, header, body, want, wantErr string }{
 		"UTF-8":                       {body: strings.Repeat(" ", 2000) + "Łódź \ufffd", want: "Łódź \ufffd"},
 		"Polish by the spec":          {spec: "windows-1250", header: "utf-8", body: polish1250, want: "Łódź"},
-		"Russian by the header":       {header: "windows-1251", body: declare("latin1") + russian1251, want: "Стул"},
+		"Russian by the header":       {header: "windows-1251", body: declare("utf-8") + russian1251, want: "Стул"},
 		"Japanese by the declaration": {body: declare("Shift_JIS") + japaneseSJIS, want: "東京"},
 		"Japanese in seven bits":      {header: "iso-2022-jp", body: "\x1b$B$$\x1b(B", want: "い"},
 		"a name of the IANA":          {header: "cp850", body: "\x82", want: "é"},
-		"the header, although wrong":  {header: "ISO-8859-1", body: "é", want: "Ã©"},
+		"two names of one charset":    {header: "cp1251", body: declare("windows-1251") + russian1251, want: "Стул"},
+		"UTF-8 labelled as Latin-1":   {header: "ISO-8859-1", body: "é", want: "é"},
+		"UTF-8 declared as Latin-1":   {body: declare("ISO-8859-1") + "é", want: "é"},
+		"UTF-8 declared as UTF-16":    {body: declare("utf-16") + "é", want: "é"},
+		"UTF-8 by another name":       {header: "utf8mb4", body: "é", want: "é"},
+		"UTF-8 with its mark":         {spec: "windows-1252", body: byteOrderMark + "é", want: "é"},
+		"the spec before valid UTF-8": {spec: "gbk", body: "é", want: "茅"},
+		"ASCII in UTF-16":             {header: "utf-16le", body: le("<a/>"), want: "<a/>"},
 		"the mark before the header":  {header: "latin1", body: byteOrderMark + "é", want: "é"},
 		"the spec before the mark":    {spec: "windows-1250", body: byteOrderMark + polish1250, want: "Łódź"},
 		"UTF-16 by the mark":          {header: "utf-8", body: be(byteOrderMark + "Стул \ufffd 😀"), want: "Стул \ufffd 😀"},
@@ -53,22 +60,23 @@ func TestDecodeBody(t *testing.T) {
 		"utf-16 and the other mark":   {spec: "utf-16", body: be(byteOrderMark + "é"), want: "é"},
 		"U+FFFD in GB 18030":          {spec: "gb18030", body: "\x84\x31\xa4\x37", want: "\ufffd"},
 
-		"undeclared Polish":        {body: "a\n" + polish1250, wantErr: `line 2 of the body is not valid in "utf-8"`},
-		"undeclared Russian":       {body: russian1251, wantErr: "line 1"},
-		"undeclared Japanese":      {body: japaneseSJIS, wantErr: "line 1"},
-		"UTF-8 by a wrong header":  {header: "utf-8", body: declare("latin1") + "\xe9", wantErr: "line 1"},
-		"UTF-8 by a wrong spec":    {spec: "utf-8", header: "latin1", body: "\xe9", wantErr: "line 1"},
-		"a byte without a meaning": {spec: "windows-1251", body: "a\n\n\x98", wantErr: "line 3"},
-		"half a character":         {spec: "shift_jis", body: japaneseSJIS[:3], wantErr: "line 1"},
-		"odd UTF-16":               {body: le(byteOrderMark+"a") + "b", wantErr: "line 1"},
-		"half a surrogate pair":    {body: le(byteOrderMark+"\ufffd") + "\x3d\xd8a\x00", wantErr: "line 1"},
-		"undeclared UTF-16LE":      {body: le("<a/>"), wantErr: "seems to be UTF-16"},
-		"undeclared UTF-16BE":      {body: be("<a/>"), wantErr: "seems to be UTF-16"},
-		"UTF-16 against the spec":  {spec: "windows-1251", body: le(byteOrderMark + "Стул"), wantErr: "seems to be UTF-16"},
-		"UTF-32":                   {body: "\xff\xfe\x00\x00a\x00\x00\x00", wantErr: "binary"},
-		"UTF-8 declared as UTF-16": {body: declare("utf-16") + "<a/> ", wantErr: `not in "utf-16"`},
-		"an unknown header":        {header: "utf8mb4", body: "a", wantErr: `"utf8mb4" is unknown`},
-		"an unknown declaration":   {body: declare("ansi"), wantErr: `"ansi" is unknown`},
+		"undeclared Polish":          {body: "a\n" + polish1250, wantErr: `line 2 of the body is not valid in "utf-8"`},
+		"undeclared Russian":         {body: russian1251, wantErr: "line 1"},
+		"undeclared Japanese":        {body: japaneseSJIS, wantErr: "line 1"},
+		"UTF-8 by a wrong header":    {header: "utf-8", body: declare("latin1") + "\xe9", wantErr: "line 1"},
+		"UTF-8 by a wrong spec":      {spec: "utf-8", header: "latin1", body: "\xe9", wantErr: "line 1"},
+		"a byte without a meaning":   {spec: "windows-1251", body: "a\n\n\x98", wantErr: "line 3"},
+		"half a character":           {spec: "shift_jis", body: japaneseSJIS[:3], wantErr: "line 1"},
+		"odd UTF-16":                 {body: le(byteOrderMark+"a") + "b", wantErr: "line 1"},
+		"half a surrogate pair":      {body: le(byteOrderMark+"\ufffd") + "\x3d\xd8a\x00", wantErr: "line 1"},
+		"undeclared UTF-16LE":        {body: le("<a/>"), wantErr: "seems to be UTF-16"},
+		"undeclared UTF-16BE":        {body: be("<a/>"), wantErr: "seems to be UTF-16"},
+		"UTF-16 against the spec":    {spec: "windows-1251", body: le(byteOrderMark + "Стул"), wantErr: "seems to be UTF-16"},
+		"UTF-32":                     {body: "\xff\xfe\x00\x00a\x00\x00\x00", wantErr: "binary"},
+		"Latin-1 declared as UTF-16": {body: declare("utf-16") + "<a/>\xe9", wantErr: `not in "utf-16"`},
+		"an unknown header":          {header: "utf8mb4", body: "\xe9", wantErr: `"utf8mb4" is unknown`},
+		"an unknown declaration":     {body: declare("ansi") + "\xe9", wantErr: `"ansi" is unknown`},
+		"two charsets":               {header: "ISO-8859-1", body: declare("windows-1251") + russian1251, wantErr: `"ISO-8859-1", but the XML declaration "windows-1251"`},
 	} {
 		s := spec{Format: formatXML, Charset: c.spec}
 		doc, err := s.decodeBody([]byte(c.body), "text/xml; charset="+c.header)

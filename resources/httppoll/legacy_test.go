@@ -64,7 +64,7 @@ func TestUpgradeFromGuessedCharset(t *testing.T) {
 		"corrected":   {"csv", "text/csv; charset=ISO-8859-1", "n\ncafé 1", "utf-8", "utf-8"},
 		"json":        {"json", "application/json; charset=ISO-8859-1", `[{"n":"café 1"}]`, "utf-8", ""},
 		"marked":      {"csv", "text/csv", byteOrderMark + "n\ncafé 1", "utf-8", "windows-1250"},
-		"declaration": {"xml", "text/xml; charset=ISO-8859-1", "<?xml encoding='windows-1251'?><n>" + russian1251 + " 1</n>", "windows-1251", ""},
+		"declaration": {"xml", "text/xml; charset=ISO-8859-1", "<?xml encoding='windows-1251'?><n>" + russian1251 + " 1</n>", "windows-1251", "windows-1251"},
 	} {
 		for i, fields := range []string{`, "emit": "changed"`, `, "emit": "items"`, `, "emit": "items", "id": "data.n"`} {
 			id, s := fmt.Sprint(name, i), serve(t, respondAs(c.contentType, c.body))
