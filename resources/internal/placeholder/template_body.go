@@ -132,7 +132,7 @@ func (t Template[E]) FillXML(values E, secrets map[string]specs.Secret) (string,
 		case p.isReceived() || !isXMLContent(text):
 			var escaped strings.Builder
 			_ = xml.EscapeText(&escaped, []byte(text)) // a Builder never fails
-			text, err = escaped.String(), p.refuseOwnStructure(text, "</", "/>")
+			text, err = escaped.String(), p.refuseOwnStructure(text, "</", `"/>`)
 		}
 		tail = tail[max(0, len(tail)-len(openCDATA)):] + text
 		if opened, closed := strings.LastIndex(tail, openCDATA), strings.LastIndex(tail, closeCDATA); opened != closed {

@@ -75,6 +75,7 @@ func TestOwnStructureIsRefused(t *testing.T) {
 		`<q>${'<after>' + data + '</after>'}</q>`:                  true,
 		`<q>${data == '' ? '' : '<after id="' + data + '"/>'}</q>`: true,
 		`42["sub",["${join([data, data], '","')}"]]`:               true,
+		`<q>${replace(data, ',', '<br/>')}</q>`:                    false,
 		`<q><![CDATA[${'<b>' + data + '</b>'}]]></q>`:              false,
 		`<q>${'<page>' + string(1) + '</page>'}</q>`:               false,
 		`42["sub","${join([data, data], ",")}"]`:                   false,
