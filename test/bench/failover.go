@@ -63,25 +63,54 @@ func (s *stage) measureWorkerKill(ctx context.Context, what, picture string) ([]
 	})
 }
 
-// measureMachineLoss times the failover after SIGKILL to both worker and supervisor, which the other nodes must detect
-// themselves. It waits first, because nodes rely on etcd's leader for that only once it has led for more than a TTL.
+// measureMachineLoss times the failover from a lost machine, beside the alternatives to drm.
 func measureMachineLoss(ctx context.Context, s *stage) ([]row, error) {
-	if err := s.populate(ctx); err != nil {
-		return nil, err
-	}
-	if err := sleep(ctx, 2*s.b.ttl); err != nil {
-		return nil, err
-	}
-	rows, err := s.measureFailover(ctx, "kill -9 of worker and supervisor", "takeover-lost", (s.b.ttl * 3 / 4).Seconds(), func(n *fleet.Node) error {
+	rows, err := s.loseMachine(ctx, "kill -9 of worker and supervisor", "takeover-lost", s.lossGoal(), func(n *fleet.Node) error {
 		n.KillBoth()
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	rows = rows[:len(rows)-1] // drop etcd's CPU time: over seconds, renewals dominate it
 	others, err := s.measureLossBaselines(ctx, rows[0])
 	return append(rows, others...), err
+}
+
+// measureLeaderMachineLoss times the failover from a lost machine that also ran etcd's leader. The next leader restarts
+// every lease, so the failover takes an election and a whole TTL.
+func measureLeaderMachineLoss(ctx context.Context, s *stage) ([]row, error) {
+	return s.loseMachine(ctx, "kill -9 of worker, supervisor and etcd's leader", "", s.leaderLossGoal(), func(n *fleet.Node) error {
+		leader, err := findLeader(ctx, s.Client)
+		if err != nil {
+			return err
+		}
+		n.KillBoth()
+		s.b.etcd[leader].close()
+		return nil
+	})
+}
+
+// lossGoal returns the longest acceptable failover from a lost machine.
+func (s *stage) lossGoal() time.Duration { return s.b.ttl * 3 / 4 }
+
+// leaderLossGoal returns the longest acceptable failover from a lost machine that also ran etcd's leader.
+func (s *stage) leaderLossGoal() time.Duration { return s.b.ttl + 8*time.Second }
+
+// loseMachine populates the stage, calls kill for the first node, and measures the failover. kill ends both worker and
+// supervisor, so the other nodes must detect the loss themselves. loseMachine waits before the kill, because nodes rely
+// on etcd's leader for that only once it has led for more than a TTL.
+func (s *stage) loseMachine(ctx context.Context, what, picture string, goal time.Duration, kill func(*fleet.Node) error) ([]row, error) {
+	if err := s.populate(ctx); err != nil {
+		return nil, err
+	}
+	if err := sleep(ctx, 2*s.b.ttl); err != nil {
+		return nil, err
+	}
+	rows, err := s.measureFailover(ctx, what, picture, goal.Seconds(), kill)
+	if err != nil {
+		return nil, err
+	}
+	return rows[:len(rows)-1], nil // drop etcd's CPU time: over seconds, renewals dominate it
 }
 
 // measureFrozenWorker times the failover after SIGSTOP to a worker. The supervisor kills the worker before its leases

@@ -206,6 +206,10 @@ var parts = []part{
 	},
 	{name: "heavy", description: "the same, of a worker that held nearly all", sizes: []int{10_000}, fleet: measureHeavyKill},
 	{name: "lost", description: "kill -9 of worker and supervisor, as when a machine is lost, beside mutexes and elections", sizes: []int{1_000}, fleet: measureMachineLoss},
+	{
+		name: "lost-leader", description: "the same, if that machine also ran the leader of three etcd members", sizes: []int{1_000},
+		rounds: 3, fleet: measureLeaderMachineLoss, members: 3,
+	},
 	{name: "budget", description: "kill -9 of the worker that held nearly all of a connect_limit group", sizes: []int{1_000}, fleet: measureConnectLimit},
 	{name: "leave", description: "SIGTERM: time without a connection", sizes: []int{1_000}, rounds: 7, fleet: measureShutdown},
 	{name: "pause", description: "SIGSTOP of a worker", sizes: []int{1_000}, fleet: measureFrozenWorker},

@@ -197,7 +197,7 @@ func measureLossWithoutLeader(ctx context.Context, s *lockStage) ([]row, error) 
 	if err := sleep(ctx, s.b.ttl); err != nil {
 		return nil, err
 	}
-	return s.measureHolderLoss(ctx, "machine lost", s.b.ttl*3/4, func() {})
+	return s.measureHolderLoss(ctx, "machine lost", s.lossGoal(), func() {})
 }
 
 // measureLossWithLeader times the failover from a lost machine that also ran etcd's leader.
@@ -206,7 +206,7 @@ func measureLossWithLeader(ctx context.Context, s *lockStage) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.measureHolderLoss(ctx, "machine lost with etcd's leader", s.b.ttl+8*time.Second, s.b.etcd[leader].close)
+	return s.measureHolderLoss(ctx, "machine lost with etcd's leader", s.leaderLossGoal(), s.b.etcd[leader].close)
 }
 
 // measureHolderLoss kills the first node and the lock's holder, as when their machine is lost, and calls killMore for
