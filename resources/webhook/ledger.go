@@ -118,7 +118,7 @@ type intent struct {
 	First   time.Time `json:"first,omitzero"`
 	Match   match     `json:"match,omitempty"`
 	// Unsent means that nothing of this attempt was sent. The event is listed only because the cursor has passed it.
-	// The next holder sends it, and doesn't treat it as in doubt, unless that holder is an older release.
+	// The next holder sends it, and doesn't treat it as in doubt.
 	Unsent bool `json:"unsent,omitempty"`
 }
 

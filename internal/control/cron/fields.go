@@ -87,8 +87,8 @@ func translateItem(position int, item string) string {
 }
 
 // expandWrappingRange returns the values of a range whose start lies after its end, such as 22-2, or "" if the range is
-// invalid. Releases of gocron differ in these values, and all processes of a schedule must agree on them, so they stay
-// as in release 0.5: the hours 24-6 and 24/2 begin at midnight, and a step over weekdays counts both 7 and 0.
+// invalid. Releases of gocron differ in these values, and all processes of a schedule must agree on them, so they are
+// fixed here: the hours 24-6 and 24/2 begin at midnight, and a step over weekdays counts both 7 and 0.
 func expandWrappingRange(position int, item string) (list string, wraps bool) {
 	f := crontabFields[position]
 	cycle := f.size

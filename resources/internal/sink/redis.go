@@ -44,7 +44,7 @@ func (r *redisSpec) check() error {
 }
 
 // mistakenTag matches braces that were more likely meant as a placeholder than as a hash tag: ${NAME}, {dat.s}, {msg.s},
-// {.s} and an unclosed {data.s. Any single word is a hash tag, as in earlier releases.
+// {.s} and an unclosed {data.s. Any single word is a hash tag.
 var mistakenTag = regexp.MustCompile(`(?i)\$\{[^{}]*\}|\{ *(\$?|d[at]+|message|msg|payload|body|json)[.\[][^{}]*\}?`)
 
 // checkTaggedName returns an error if name has an invalid or misspelled placeholder. Other braces are allowed, because
