@@ -53,7 +53,7 @@ type eventMetrics struct {
 // newEventMetrics registers the metrics of cluster events.
 func newEventMetrics(with promauto.Factory) eventMetrics {
 	types := newCounters(with, "drm_node_events_total",
-		"Cluster events that this node reported. Each is also logged.", "type", nil)
+		"Cluster events that this node reported.", "type", nil)
 	ofType := map[cluster.EventType]prometheus.Counter{}
 	for _, t := range EventTypes {
 		ofType[t] = types.WithLabelValues(eventLabel(t))
@@ -65,8 +65,7 @@ func newEventMetrics(with promauto.Factory) eventMetrics {
 				"with a new epoch), adopted (from a request whose outcome was unknown).",
 			"reason", ChangeReasons),
 		gaps: newHistograms(with, "drm_ownership_gap_seconds",
-			"Downtime of a resource before it started on this node, if known. For a takeover it is an upper bound, counted from the "+
-				"last sign of the old holder.",
+			"Downtime of a resource before it started on this node, if known. For a takeover it is an upper bound.",
 			"reason", ChangeReasons),
 		unknownGaps: newCounter(with, "drm_ownership_gaps_unknown_total",
 			"Starts after a downtime of unknown length, which drm_ownership_gap_seconds omits."),
@@ -83,7 +82,7 @@ func newEventMetrics(with promauto.Factory) eventMetrics {
 		stopDuration: with.NewHistogram(durationOpts("drm_runner_stop_duration_seconds",
 			"Time from the request to stop a run until the run ended.")),
 		failures: newCounters(with, "drm_runner_failures_total",
-			"Runs that ended with an error. Each is retried.", "kind", nil),
+			"Runs that ended with an error.", "kind", nil),
 		stopErrors: newCounters(with, "drm_runner_stop_errors_total",
 			"Runs that returned an error or panicked while stopping.", "kind", nil),
 		trials: newCounters(with, "drm_trials_total",

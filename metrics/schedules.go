@@ -11,7 +11,7 @@ import (
 
 var (
 	schedulesDesc = newGaugeDesc("drm_cluster_schedules",
-		"Schedules in the cluster. A node that can't read them omits this and all other metrics of schedules.")
+		"Schedules in the cluster.")
 
 	lastSuccessDesc = newGaugeDesc("drm_cluster_schedule_last_success_timestamp_seconds",
 		"Unix time at which the last successful run ended; 0 if none is recorded.", "schedule")

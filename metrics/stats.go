@@ -61,20 +61,19 @@ var (
 	plannedDesc = newGaugeDesc("drm_planned", "1 once this node has made the first plan of its current term, else 0.")
 
 	revisionDesc = newGaugeDesc("drm_view_revision",
-		"Latest etcd revision that this node has seen. A node that stays behind the others is missing changes.")
+		"Latest etcd revision that this node has seen.")
 
 	staleDesc = newGaugeDesc("drm_view_stale_seconds",
-		"Time since this node lost contact with etcd; 0 while it has contact. Without contact it exports no drm_cluster_ gauges.")
+		"Time since this node lost contact with etcd; 0 while it has contact.")
 
 	crashesDesc = newGaugeDesc("drm_cluster_recent_crashes",
-		"Crashes in the last 20 minutes, for the 20 nodes with the most; one unlabelled 0 if there were none. "+
-			"A node with a new name continues the count of the crashed node that it replaces.", "crashed_node")
+		"Crashes in the last 20 minutes, for the 20 nodes with the most; one unlabelled 0 if there were none.", "crashed_node")
 
 	expiryDesc = newGaugeDesc("drm_etcd_client_certificate_expiry_timestamp_seconds",
 		"Unix time at which the client certificate for the next connection to etcd expires; 0 without a certificate.")
 
 	updatedDesc = newGaugeDesc("drm_stats_timestamp_seconds",
-		"Unix time of the event loop's last statistics update. Updates occur several times a second, even without etcd.")
+		"Unix time of the event loop's last statistics update.")
 )
 
 // Collect registers the gauges, which read stats at each scrape. Call it once, after Know; stats may be

@@ -51,7 +51,7 @@ func newStoreMetrics(with promauto.Factory) storeMetrics {
 		}),
 		fileBytes: with.NewGauge(prometheus.GaugeOpts{
 			Name: "drm_etcd_file_bytes",
-			Help: "Size of etcd's database file, including free space. At the quota, etcd rejects writes until it is defragmented.",
+			Help: "Size of etcd's database file, including free space.",
 		}),
 		quotaBytes: with.NewGauge(prometheus.GaugeOpts{
 			Name: "drm_etcd_quota_bytes",
