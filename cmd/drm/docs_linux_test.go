@@ -40,15 +40,15 @@ func TestOperations(t *testing.T) {
 	s.put("websocket", "far", `, "requires": {"zone": "us-1"}`)
 	s.put("webscoket", "typo", "")
 	s.put("websocket", "eu/btc", "")
-	for _, part := range snippets.FindAllStringSubmatch(page.is, -1) {
+	for _, part := range []string{"look", "explain", "drain", "refused", "trouble", "deliveries", "decide"} {
 		if prepare := map[string]func(){
-			"shell refused": s.awaitBalanced, "shell trouble": func() { s.putFailingResource("sick") }, "shell deliveries": s.publishOrders,
-			"shell decide": func() { s.shop.fixed.Store(true) },
-		}[part[1]]; prepare != nil {
+			"refused": s.awaitBalanced, "trouble": func() { s.putFailingResource("sick") }, "deliveries": s.publishOrders,
+			"decide": func() { s.shop.fixed.Store(true) },
+		}[part]; prepare != nil {
 			prepare()
 		}
-		page.play(s, part[1])
-		more.play(s, part[1])
+		page.play(s, "shell "+part)
+		more.play(s, "shell "+part)
 	}
 	s.awaitDelivered()
 	s.awaitConnections(7)

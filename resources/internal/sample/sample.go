@@ -22,7 +22,15 @@ type Input struct {
 	Samples [][]byte // the contents of the files, in order
 }
 
-// Step is one entry of the report. docs/reference/commands.md lists the types.
+// Step is one entry of the report. Its Type is one of these:
+//
+//   - request, login, next page, next poll, connect, ping, send: what drm would send to the server;
+//   - response, message, event: a part of the sample;
+//   - guess, cursor, resource: a CSV's detected layout, the stored cursor, a resource that a source would define;
+//   - item, filtered, duplicate: an item after transform, or one that is not delivered;
+//   - value, matched, control: the result of a field, a true condition, the action of a control rule;
+//   - output: what the sink or the webhook would deliver;
+//   - Warning, Error: something that a node passes over, and a failure.
 type Step struct {
 	Type       string   `json:"type"`
 	ID         string   `json:"id,omitempty"`
