@@ -67,6 +67,7 @@ type tally struct {
 	seen      listing
 	partial   error    // why a poll was only partly successful
 	keys      []uint64 // of the items that listed counts, if the spec has no id
+	lastItems string   // a hash of the ids of the last page; see numberCopies
 	diff      diffPass
 }
 

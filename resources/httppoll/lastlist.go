@@ -4,6 +4,8 @@ import (
 	"slices"
 	"sort"
 	"strconv"
+
+	"github.com/drm-cluster/drm/resources/internal/paging"
 )
 
 // Without "id", an item has nothing but its content, and that may return: a door is open, locked, and open again. So
@@ -30,6 +32,11 @@ func copyID(hash string, n int) string {
 
 // numberCopies numbers the equal items of p that have no id of their own. ids is not modified.
 func (d *delivery) numberCopies(p *page, ids []string) []string {
+	if pages := &d.spec.Pagination; pages.Type == paging.ByPage && pages.Next.Empty() {
+		// Many servers answer a number beyond the last page with the last page, in a body that echoes the number.
+		items := shortHash(ids...)
+		p.overlaps, d.lastItems = p.overlaps || items == d.lastItems, items
+	}
 	counts, numbered := map[uint64]int{}, ids
 	for i, hash := range ids {
 		if !p.isNameless[i] {

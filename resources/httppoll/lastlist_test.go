@@ -117,6 +117,15 @@ func TestInclusiveTokenMakesNoCopies(t *testing.T) {
 		"pagination": {"type": "cursor", "param": "from", "next": "len(items) == 3 ? last(items) : nil"}`)), "1 1 2 3")
 }
 
+// Many servers answer each page number beyond the last with the last page, in a body that differs.
+func TestLastPageUnderOtherNumbersMakesNoCopies(t *testing.T) {
+	rig, s := newRig(t), serve(t, listPages(2, "2"))
+	h := rig.startPoller("a", s.spec(t, `, "emit": "items", "items": "data.list", "pagination": {"type": "page", "param": "p"}`))
+	for _, want := range []string{"1 2", "", ""} {
+		rig.expectPoll(h, want)
+	}
+}
+
 // The state is that which 0.7 stored after the lists [1, 3] and [1, 1, 2].
 func TestUpgradeRepeatsNoEqualItem(t *testing.T) {
 	const keys = "\xf2\xa0\x0f\xa5\x4e\x3b\xe4\x48\x79\xa3\x70\x35\x85\x0f\xbf\xfa\x02\xc9\x1c\xd3\xf7\xca\x74\x70"

@@ -119,6 +119,7 @@ func (r *round) resumePass(from *bookmark, w *paging.Pager) {
 		}
 	}
 	r.out.keys = slices.Clip(from.tally.keys) // another bookmark may have the elements beyond
+	r.out.lastItems = from.tally.lastItems
 }
 
 // fetchPage requests the current page of w. The page is nil if the response was a 304, a stream or a repeat.
