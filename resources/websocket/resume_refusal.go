@@ -42,9 +42,10 @@ func (sock *socket) fallBack(s *session, cause *failure) bool {
 		rs.usePrimaryURL, rs.failures = false, 0 // the trouble is not limited to resume.url
 	}
 	mayFollow := cause.MinDelay == 0 && !cause.Renewed // a delay or a new token might cure a resume too
-	isRefusal := !cause.IsTemporary()
+	// A handler that fails on an unknown session gives 500 or 1011, and one that just returns gives 1000.
+	isRefusal := !cause.IsTemporary() || cause.Status == http.StatusInternalServerError
 	if s != nil && !cause.isOfSnapshot {
-		isRefusal = !hasWorked && !isPassingClose(cause.closeCode)
+		isRefusal = !hasWorked && cause.closeCode != websocket.CloseServiceRestart && cause.closeCode != websocket.CloseTryAgainLater
 	}
 	switch {
 	case isRefusal:
@@ -58,17 +59,6 @@ func (sock *socket) fallBack(s *session, cause *failure) bool {
 	sock.connector.EndTurn(&cause.Failure)
 	sock.feed.Log(slog.LevelWarn, "the session was not resumed; connecting as for a new one", "err", cause.Err)
 	return true
-}
-
-// isPassingClose reports whether a close code says that the server is done with the connection, or has trouble of its
-// own (RFC 6455, section 7.4).
-func isPassingClose(code int) bool {
-	switch code {
-	case websocket.CloseNormalClosure, websocket.CloseGoingAway, websocket.CloseInternalServerErr, websocket.CloseServiceRestart,
-		websocket.CloseTryAgainLater:
-		return true
-	}
-	return false
 }
 
 // setValuesAside decides and reports whether the next attempt is made without the captured values. It brings back those

@@ -71,7 +71,7 @@ func TestOutageKeepsTheCursor(t *testing.T) {
 	for place, c := range map[string]struct{ url, resume string }{
 		"url": {cursorURL, ""}, "resume.url": {memoryURL, `, "url": "` + memoryURL + `?at=${resume.at}"`},
 	} {
-		for _, how := range []int{0, 400, 401, 403, 404, 429, 502, 503, 1000, 1001, 1005, 1008, 1011, 1012, 1013, 4401} {
+		for _, how := range []int{0, 400, 401, 403, 404, 429, 500, 502, 503, 1000, 1001, 1005, 1008, 1011, 1012, 1013, 4401} {
 			t.Run(fmt.Sprint(place, " ", how), func(t *testing.T) {
 				for lasts := 5 * time.Minute; lasts < 6*time.Minute; lasts += 15 * time.Second {
 					synctest.Test(t, func(t *testing.T) {
@@ -91,9 +91,11 @@ func TestOutageKeepsTheCursor(t *testing.T) {
 	}
 }
 
-// A server that objects only to the cursor ends the session, unless its answer means "done" or "try later".
+// A server that objects only to the cursor ends the session, unless its answer means "try later".
 func TestOnlyRefusalsEndASession(t *testing.T) {
-	for want, ways := range map[string][]int{"1 2 gap 9": {0, 400, 401, 404, 410, 1005, 1008, 4000}, "1 2": {429, 503, 1000, 1001, 1013}} {
+	for want, ways := range map[string][]int{
+		"1 2 gap 9": {0, 400, 401, 404, 410, 500, 1000, 1001, 1005, 1008, 1011, 4000}, "1 2": {429, 502, 503, 1012, 1013},
+	} {
 		for _, how := range ways {
 			t.Run(strconv.Itoa(how), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
