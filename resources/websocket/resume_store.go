@@ -15,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/internal/state"
 	"github.com/drm-cluster/drm/resources/internal/expr"
 	"github.com/drm-cluster/drm/resources/internal/pipeline"
+	"github.com/drm-cluster/drm/resources/internal/placeholder"
 )
 
 // resumeRecord is a checkpoint as it is stored in etcd.
@@ -34,18 +35,19 @@ type resumeRecord struct {
 }
 
 // requestFields select the messages.
-var requestFields = []string{"url", "url_from.url", "url_from.method", "url_from.body", "url_from.extract", "handshake", "subscribe"}
+var requestFields = []string{"url", "url_from.url", "url_from.method", "url_from.body", "url_from.extract", "headers", "handshake", "subscribe"}
 
-// hashRequest returns a hash of the requestFields and of resume.capture. A session outlasts every edit that
-// keeps it, such as one of the credentials.
+// hashRequest returns a hash of the requestFields and of resume.capture. A session outlasts every edit that keeps it,
+// such as one of the credentials.
+//
+// If a resume may skip the login, the credentials count too, or the sink would go on getting the old account's messages.
+// resume.send replaces subscribe, and a host that the server has named gets no credentials.
 func (r *resumeSpec) hashRequest(spec []byte) string {
+	if len(r.Send) > 0 || !placeholder.HasFixedHost(r.URL) {
+		return r.hashOrigin(spec)
+	}
 	sum := sha256.New()
 	fmt.Fprintln(sum, r.Capture, control.HashRequest(spec, requestFields...))
-	if len(r.Send) > 0 { // only a new session sends subscribe, in which "token" may as well name a currency
-		var fields struct{ Subscribe json.RawMessage }
-		_ = json.Unmarshal(spec, &fields)
-		sum.Write(control.Canonical(fields.Subscribe))
-	}
 	return hex.EncodeToString(sum.Sum(nil)[:8])
 }
 

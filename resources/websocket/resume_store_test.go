@@ -44,22 +44,71 @@ var feedKey = cluster.Key{Kind: Kind, ID: "feed"}
 
 // An edit of the credentials keeps the position. A resource that is put again with other ones is another account.
 func TestCredentialsAreNoPartOfAPosition(t *testing.T) {
+	spec := strings.Replace(credentialSpec, "X-Key", "X-Api-Key", 1) // a name that shows what it is
 	for old, isCredential := range map[string]bool{
 		"=u1": true, `"h1`: true, `"a1`: true, `"s1`: true, `"p1`: true, `"l1`: true, `"t1`: true, "-1111": false, `"c1`: false,
 	} {
 		for _, isRemoved := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
 				s, path := newMemoryState(t), cluster.ResourcePath(feedKey)
-				s.offerCursor(t, credentialSpec, s.memory.Put(path, credentialSpec), `{"n":7}`)
+				s.offerCursor(t, spec, s.memory.Put(path, spec), `{"n":7}`)
 				if isRemoved {
 					s.memory.Delete(path)
 				}
-				edited := strings.Replace(credentialSpec, old, old[:len(old)-1]+"2", 1)
+				edited := strings.Replace(spec, old, old[:len(old)-1]+"2", 1)
 				if got, want := s.offerCursor(t, edited, s.memory.Put(path, edited)), isCredential && !isRemoved; (got == "7") != want {
 					t.Errorf("after a change of %s, removed: %t: got the cursor %q, want it kept: %t", old, isRemoved, got, want)
 				}
 			})
 		}
+	}
+}
+
+// A header that is no credential may select the account or the stream, as a parameter of the URL does.
+func TestEditedHeaderEndsASession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, path := newMemoryState(t), cluster.ResourcePath(feedKey)
+		spec := strings.Replace(credentialSpec, `"X-Key"`, `"X-Account"`, 1)
+		s.offerCursor(t, spec, s.memory.Put(path, spec), `{"n":7}`)
+		edited := strings.Replace(spec, `"h1"`, `"h2"`, 1)
+		if got := s.offerCursor(t, edited, s.memory.Put(path, edited)); got != "" {
+			t.Errorf("got the cursor %q, want none", got)
+		}
+	})
+}
+
+// A server may continue a session without a look at the token, as Socket.IO does, and a host that the server has named
+// gets no token at all. The sink would then get the messages of the account from before the edit.
+func TestEditedCredentialsEndASessionThatSkipsTheLogin(t *testing.T) {
+	for resume, want := range map[string]string{
+		`"send": {"op": "resume"}`: "bob", `"url": "${resume.url}"`: "bob", `"url": "` + memoryURL + `?at=${resume.at}"`: "resumed",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s, path := newMemoryState(t), cluster.ResourcePath(feedKey)
+			sessions := make(chan string, 10)
+			dial := serveInMemory(t, func(conn *websocket.Conn, r *http.Request) {
+				if user, _ := readJSON(t, conn)["user"].(string); user != "" && r.FormValue("at") == "" {
+					sessions <- user
+				} else {
+					sessions <- "resumed"
+				}
+				writeTexts(conn, `{"n":7,"url":"`+memoryURL+`?at=7"}`)
+				_ = readUntilClosed(conn)
+			})
+			for _, user := range []string{"alice", "bob"} {
+				spec := `{"url": "` + memoryURL + `", "secrets": {"s": "` + user + `"}, "subscribe": [{"user": "${secret:s}"}],
+					"resume": {"capture": {"at": "data.n", "url": "data.url"}, ` + resume + `}}`
+				claim := s.claim("n1", cluster.ChangeRenewed, time.Time{})
+				claim.SpecRev = s.memory.Put(path, spec)
+				h := launch(t, setup{dial: dial, fields: spec, batcher: s.batcher, claim: claim})
+				time.Sleep(5 * time.Second)
+				h.stop(cluster.ErrChanged)
+				_ = h.awaitExit()
+			}
+			if _, got := <-sessions, <-sessions; got != want {
+				t.Errorf("with %s: got the session %q after the edit, want %q", resume, got, want)
+			}
+		})
 	}
 }
 

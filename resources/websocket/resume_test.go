@@ -243,7 +243,7 @@ func TestEditedSpec(t *testing.T) {
 		{`"filter": ""`, `"filter": "true"`, "resume"},
 		{`[{"op": "identify"}]`, `[ {"op":"identify"} ]`, "resume"},
 		{`[{"op": "identify"}]`, `[{"op": "identify", "intents": 2}]`, "identify"},
-		{`"headers": {}`, `"headers": {"X-Who": "another"}`, "resume"},
+		{`"headers": {}`, `"headers": {"X-Who": "another"}`, "identify"},
 		{`{"session": "data.session"}`, `{"id": "data.session"}`, "identify"},
 	} {
 		t.Run(edit.to, func(t *testing.T) {

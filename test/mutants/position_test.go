@@ -14,7 +14,7 @@ var positionMutants = []mutant{
 	},
 	{
 		rule: "An edited subscription takes effect.", broken: "a session that skips subscribe outlasts its edit",
-		edits: []edit{{"resources/websocket/resume_store.go", "if len(r.Send) > 0 {", "if false {"}},
+		edits: []edit{{"resources/websocket/resume_store.go", "if len(r.Send) > 0 ||", "if false ||"}},
 		in:    "resources/websocket", test: "TestEditedSubscriptionEndsASessionThatSkipsIt", output: `want`,
 	},
 	{
