@@ -232,7 +232,7 @@ func (t *trimmer) runPass(ctx context.Context) (more bool, err error) {
 	var total amount
 	total[inEvents], total[inBytes], _ = p.index.CountTotal()
 	if !t.isContinued {
-		p.shortfall = t.updateBudget(ctx, total[inBytes])
+		p.shortfall, t.lossErr = t.updateBudget(ctx, total[inBytes]), nil
 	}
 	p.budget, p.space = t.budget, t.space
 	p.deliveredBudget = amount{inBytes: t.budget[inBytes], inEvents: t.spec.findMaxDelivered()}
@@ -244,9 +244,6 @@ func (t *trimmer) runPass(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 	p.chooseEvents()
-	if !t.isContinued {
-		t.lossErr = nil
-	}
 	for _, d := range p.listDeletions() {
 		if err := t.deleteEvents(ctx, d); err != nil {
 			return false, err

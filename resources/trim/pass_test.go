@@ -59,6 +59,20 @@ func TestPassedEventsAreDeletedAfterRetention(t *testing.T) {
 	}
 }
 
+// The round after a loss finds the log within its budget, and has nothing to choose.
+func TestLosingEndsWithTheNextRound(t *testing.T) {
+	r := newRig(t)
+	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["a"],"start":"oldest"}`)
+	r.publish("a", 1, 2)
+	h := r.hold(`{"max_events":1}`)
+	if r.advance(0, h); h.lossErr == nil {
+		t.Fatal("want a loss in the first round, got none")
+	}
+	if r.advance(time.Minute, h); h.lossErr != nil {
+		t.Errorf("want no loss in a round that deletes nothing, got: %v", h.lossErr)
+	}
+}
+
 func TestUnreadEventsAreKept(t *testing.T) {
 	for name, c := range map[string]struct {
 		spec, cursor string // REV is the revision of the first event
