@@ -22,8 +22,8 @@ type Request struct {
 	Body      []byte      // for a POST
 	Redirects int         // maximum number of redirects to follow for a GET
 	// Finite means that the request is a poll: the caller reads the whole body without pausing, and will ask again. So
-	// an HTTP/2 server may send 4 MiB ahead instead of 256 KiB, and the connection is kept (kept.go). If the server closes
-	// a kept connection in place of a response, even a POST is repeated.
+	// an HTTP/2 server may send 4 MiB ahead instead of 256 KiB, and an HTTPS connection is kept (kept.go). If the server
+	// closes a kept connection in place of a response, even a POST is repeated.
 	Finite bool
 	// FillHeader, if not nil, completes the headers for the URL to. Like credentials, it applies only to the target's origin.
 	FillHeader func(h http.Header, to string) error

@@ -1,16 +1,23 @@
 package httpclient
 
 import (
+	"bufio"
+	"context"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/tcp"
+	"github.com/drm-cluster/drm/internal/testing/dnstest"
 	"github.com/drm-cluster/drm/internal/testing/wait"
 	"github.com/drm-cluster/drm/resources/internal/egress"
 )
@@ -37,8 +44,24 @@ func TestSteadyPollKeepsItsConn(t *testing.T) {
 // countingServer counts the connections that it has accepted, and those that are open.
 type countingServer struct{ accepted, open atomic.Int64 }
 
+// skipVerify is the field that accepts the certificate of a countingServer.
+const skipVerify = `, "tls": {"insecure_skip_verify": true}`
+
+// startTLS starts an HTTPS server that responds with 200, and returns its URL.
+func (c *countingServer) startTLS(t *testing.T) string {
+	s := c.newServer(t, respondOK)
+	s.StartTLS()
+	return s.URL
+}
+
 // start starts a server on a port of its own, and returns its URL.
 func (c *countingServer) start(t *testing.T, handler http.HandlerFunc) string {
+	s := c.newServer(t, handler)
+	s.Start()
+	return s.URL
+}
+
+func (c *countingServer) newServer(t *testing.T, handler http.HandlerFunc) *httptest.Server {
 	s := httptest.NewUnstartedServer(handler)
 	s.Config.ConnState = func(_ net.Conn, state http.ConnState) {
 		if state == http.StateNew {
@@ -48,9 +71,8 @@ func (c *countingServer) start(t *testing.T, handler http.HandlerFunc) string {
 			c.open.Add(-1)
 		}
 	}
-	s.Start()
 	t.Cleanup(s.Close)
-	return s.URL
+	return s
 }
 
 func TestKeptConnsAreBounded(t *testing.T) {
@@ -58,9 +80,9 @@ func TestKeptConnsAreBounded(t *testing.T) {
 	defer pools.Close()
 	pools.kept.maxGrowth = 3
 	var servers countingServer
-	c := pools.Open(decodeTarget(t, "http://127.0.0.1", ""), egress.Network{AllowHTTP: true}, 0, newCache(t.Context(), t))
+	c := pools.Open(decodeTarget(t, "https://127.0.0.1", skipVerify), egress.Network{}, 0, newCache(t.Context(), t))
 	for i := range 10 {
-		url := servers.start(t, respondOK)
+		url := servers.startTLS(t)
 		for range 2 {
 			if err := fetchWith(true)(t.Context(), c, url); err != nil {
 				t.Fatal(err)
@@ -73,6 +95,45 @@ func TestKeptConnsAreBounded(t *testing.T) {
 	}
 	pools.CloseKept()
 	wait.Until(t, "the last connections to close", func() bool { return servers.open.Load() == 0 })
+}
+
+// A device that serves one connection at a time answers nobody else while a poll keeps its connection.
+func TestPlainPollFreesItsConn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, server := net.Pipe()
+		defer server.Close()
+		tcp.DialInMemory = func(context.Context, string) (net.Conn, error) { return client, nil }
+		defer func() { tcp.DialInMemory = nil }()
+		var idle time.Duration
+		var served sync.WaitGroup
+		served.Go(func() {
+			_, _ = http.ReadRequest(bufio.NewReader(server))
+			_, _ = io.WriteString(server, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+			began := time.Now()
+			_, _ = io.Copy(io.Discard, server)
+			idle = time.Since(began)
+		})
+		const url = "http://device.example"
+		if err := fetchWith(true)(t.Context(), open(t, url, "", egress.Network{}), url); err != nil {
+			t.Fatal(err)
+		}
+		if served.Wait(); idle > time.Second {
+			t.Errorf("the connection was idle for %s; want at most 1s", idle)
+		}
+	})
+}
+
+// The old server of a name may go on answering, with data that no longer changes.
+func TestKeptConnFollowsDNS(t *testing.T) {
+	var servers countingServer
+	url := strings.Replace(servers.startTLS(t), "127.0.0.1", "moved.example", 1)
+	dnstest.Start(t, map[string][]string{"moved.example": {"127.0.0.1", "127.0.0.2 127.0.0.1", "127.0.0.2"}})
+	c := open(t, url, skipVerify, egress.Network{DenyCIDRs: []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}})
+	c.pools.kept.checkInterval = time.Millisecond
+	wait.Until(t, "a poll to try the new address", func() bool { return egress.IsBlocked(fetchWith(true)(t.Context(), c, url)) })
+	if n := servers.accepted.Load(); n != 1 {
+		t.Errorf("%d connections to the old address; want 1, which stays while the name has that address", n)
+	}
 }
 
 // A server may close an idle connection while a request is on its way.
@@ -95,7 +156,7 @@ func TestPollIsRepeatedIfItsKeptConnCloses(t *testing.T) {
 			}
 		})
 		c := open(t, url, "", egress.Network{})
-		c.pool.streams.IdleConnTimeout = time.Hour
+		c.pool.streams.IdleConnTimeout, c.pool.plainFetches.IdleConnTimeout = time.Hour, time.Hour
 		var err error
 		for range 2 {
 			var resp *Response

@@ -66,8 +66,8 @@ const (
 	maxConns, firstConns = 256, 64
 	// maxLogins limits the concurrent logins at one token endpoint. A node that dies loses the refresh tokens of these.
 	maxLogins = 64
-	// idleTimeout is how long an unused connection is kept, except by polls. Servers keep theirs longer, so they rarely
-	// close one just as it is reused.
+	// idleTimeout is how long an unused connection is kept, except by HTTPS polls. Servers keep theirs longer, so they
+	// rarely close one just as it is reused.
 	idleTimeout = time.Second
 	// continueTimeout is how long a body waits for "100 Continue" before it is sent anyway.
 	continueTimeout = time.Second
@@ -117,7 +117,8 @@ type poolKey struct {
 // redirects.
 type pool struct {
 	*dialer
-	fetches        *transport               // for modeFetch
+	fetches        *transport               // for modeFetch over HTTPS
+	plainFetches   *transport               // for modeFetch over HTTP; see keptTimeout
 	streams        *transport               // for modeStream
 	calls          *transport               // for Query and logins
 	reused         *transport               // for Reuse
@@ -134,7 +135,7 @@ func NewPools(egressGuard *egress.Guard, run *sample.Run) *Pools {
 	maxKept := min(footprint.MaxIdleConns(), cmp.Or(egressGuard.Descriptors, math.MaxInt)/4)
 	return &Pools{
 		egressGuard: egressGuard, sample: run, logins: limit.Servers{MaxSize: maxLogins}, queries: limit.Servers{MaxSize: maxConns},
-		kept: keptConns{maxGrowth: maxKept, owners: map[*socket]*http.Transport{}}, pools: map[poolKey]*pool{},
+		kept: keptConns{maxGrowth: maxKept, checkInterval: keptTimeout, owners: map[*socket]*http.Transport{}}, pools: map[poolKey]*pool{},
 	}
 }
 
@@ -147,7 +148,7 @@ func (ps *Pools) Close() {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	for _, p := range ps.pools {
-		for _, t := range []*transport{p.streams, p.calls, p.reused, p.http2, p.fresh, p.expectContinue} {
+		for _, t := range []*transport{p.plainFetches, p.streams, p.calls, p.reused, p.http2, p.fresh, p.expectContinue} {
 			t.CloseIdleConnections()
 		}
 	}
@@ -163,8 +164,9 @@ func (ps *Pools) ensurePool(s connSettings) *pool {
 	}
 	d := &dialer{connSettings: s, egressGuard: ps.egressGuard}
 	p := &pool{
-		dialer:  d,
-		fetches: newTransport(d, ps.kept.configure),
+		dialer:       d,
+		fetches:      newTransport(d, func(t *http.Transport) { ps.kept.configure(t, s.Network.Proxy != "") }),
+		plainFetches: newTransport(d, func(*http.Transport) {}),
 		streams: newTransport(d, func(t *http.Transport) {
 			t.ReadBufferSize, t.WriteBufferSize = 2<<10, 1<<10 // each idle stream keeps them
 			t.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingAfter, MaxReceiveBufferPerStream: streamWindow}
@@ -206,6 +208,9 @@ func (p *pool) roundTrip(mode string, req *http.Request) (*http.Response, error)
 	case "":
 		return p.calls.RoundTrip(req)
 	case modeFetch:
+		if req.URL.Scheme != "https" {
+			return p.plainFetches.RoundTrip(req)
+		}
 		return p.fetches.RoundTrip(req)
 	case modeStream:
 		return p.streams.RoundTrip(req)
@@ -358,6 +363,8 @@ type socket struct {
 	linger atomic.Bool   // the server is about to close the connection
 	reads  atomic.Uint64 // the number of reads that have returned
 	kept   *keptConns    // that counts the connection, or nil
+
+	dnsCheck *time.Timer // see keptConns.followDNS; guarded by keptConns.mu
 }
 
 // NetConn returns the wrapped connection.

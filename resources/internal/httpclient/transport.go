@@ -98,6 +98,13 @@ func (w *connWatch) begin(replace func(), suspect func(func())) {
 	w.replace, w.suspect = replace, suspect
 }
 
+// replacer returns the function that retires the server's connections in the request's http.Transport.
+func (w *connWatch) replacer() func() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.replace
+}
+
 // startTimer has conn, an HTTP/2 connection, retired by a request that comes after maxSilence, if nothing has arrived on
 // it by then. So a poll whose server takes 2 s keeps its connection, unless it shares it.
 func (w *connWatch) startTimer(conn *tls.Conn) {
