@@ -152,6 +152,10 @@ func (c *connection) open() error {
 		return err
 	}
 	store.leftovers.reportLost(c.out.feed)
+	if c.gap != nil && record.Stream.Request != "" && record.Stream.Request != c.spec.hashRequest() {
+		c.gap.Reason = pipeline.NewCredentials
+		c.endGap()
+	}
 	record.Stream.Request, record.Stream.Framing, record.progress = c.spec.hashRequest(), c.stream.Framing, progress{}
 	record.Stream.Subject = c.spec.streamSubject
 	c.out.watermark, c.out.endGap = &c.stream.Watermark, c.endGap

@@ -302,6 +302,17 @@ func TestStreamPositionSurvivesANewToken(t *testing.T) {
 	}
 }
 
+// A new token may be that of another account, whose server waits in silence for an id that it hasn't reached.
+func TestNewTokenOfAStreamCausesAGap(t *testing.T) {
+	rig, s := newRig(t), serve(t, sendEvents("id: 1\ndata: 1\n\n"))
+	if err := pollOnce(rig.startPoller("a", s.spec(t, `, "query": {"token": "a"}`))); err != nil {
+		t.Fatal(err)
+	}
+	s.setHandler(keepOpen(sendEvents(":\n")))
+	rig.startRun(rig.claim("a", s.spec(t, `, "query": {"token": "b"}`)))
+	rig.awaitOutput("1=1 gap-.*credentials.*")
+}
+
 func TestStreamPositionWaitsForTheSink(t *testing.T) {
 	rig, s, receiver := newRig(t), serve(t, sendEvents("id: 1\ndata: 1\n\n")), serve(t, status(http.StatusServiceUnavailable))
 	if err := pollOnce(rig.startPoller("a", s.spec(t, ""))); err != nil {

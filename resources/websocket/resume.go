@@ -109,7 +109,10 @@ func (sock *socket) loadSession() error {
 			return err
 		case disowned:
 			sock.gap = &sink.Gap{Reason: pipeline.OtherAccount}
-		case found.Origin == rs.origin, found.Request == rs.request:
+		case found.Origin == rs.origin:
+			rs.restore(found)
+		case found.Request == rs.request:
+			sock.gap.Reason, sock.gapIsCertain = pipeline.NewCredentials, true
 			rs.restore(found)
 		}
 	}

@@ -64,6 +64,30 @@ func TestCredentialsAreNoPartOfAPosition(t *testing.T) {
 	}
 }
 
+// New credentials may be those of another account, whose server waits in silence for a position that it hasn't reached.
+func TestEditedCredentialsCauseAGap(t *testing.T) {
+	for edit, wantsGap := range map[string]bool{`"token": "b"}`: true, `"token": "a"}, "filter": "true"`: false} {
+		synctest.Test(t, func(t *testing.T) {
+			s, path := newMemoryState(t), cluster.ResourcePath(feedKey)
+			dial, queries := serveScripts(t, `{"n":7}`, "")
+			var output string
+			for _, end := range []string{`"token": "a"}`, edit} {
+				spec := `{"url": "` + cursorURL + `", "resume": {"capture": {"at": "data.n"}}, "auth": {"type": "bearer", ` + end + `}`
+				claim := s.claim("n1", cluster.ChangeRenewed, time.Time{})
+				claim.SpecRev = s.memory.Put(path, spec)
+				h := launch(t, setup{dial: dial, fields: spec, batcher: s.batcher, claim: claim})
+				time.Sleep(5 * time.Second)
+				output = h.describeOutput(time.Now())
+				h.stop(cluster.ErrChanged)
+				_ = h.awaitExit()
+			}
+			if _, query := <-queries, <-queries; query != "at=7" || strings.Contains(output, "[") != wantsGap {
+				t.Errorf("after %s: got the query %q and the events %q; want the cursor, and a gap: %t", edit, query, output, wantsGap)
+			}
+		})
+	}
+}
+
 // A header that is no credential may select the account or the stream, as a parameter of the URL does.
 func TestEditedHeaderEndsASession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
