@@ -20,8 +20,8 @@ const measureInterval = 64 << 10
 //
 // Capacity is a promise to the server. To take it back would drop packets, and the server would then pause for up to two
 // minutes. So it is limited before it is given: once the sockets have their part of the memory, the kernel grows none. A
-// fast and distant feed needs more, so a socket that is emptied twice a second is still doubled, until all have grown by
-// another such part.
+// fast and distant feed needs more, so a socket that is emptied within a second is still doubled, until all have grown by
+// another such part. A server can send about half the capacity in each round trip, so that serves those of up to 0.5 s.
 type Socket struct {
 	conn      atomic.Pointer[net.TCPConn]
 	read      atomic.Int64 // the bytes since the last measurement
@@ -82,7 +82,7 @@ func (s *Socket) measure(read int64) {
 	conn := s.conn.Load()
 	s.rateBytes += read
 	if elapsed := time.Duration(time.Now().UnixNano() - s.rateSince); elapsed >= time.Second && read > 0 {
-		isFast := float64(s.rateBytes) > 2*float64(s.capacity)*elapsed.Seconds()
+		isFast := float64(s.rateBytes) > float64(s.capacity)*elapsed.Seconds()
 		if isFast && s.isFixed.Load() && !s.isBlocked.Load() && process.mayGrowSocket(int64(s.capacity)) {
 			tcp.DoubleCapacity(conn)
 		}
@@ -129,9 +129,11 @@ func (s *Socket) count(sign int64) {
 	}
 }
 
-// mayGrowSocket reports whether the sockets may grow by so many further bytes.
+// mayGrowSocket reports whether the sockets may grow by so many further bytes. What the kernel gave them within their
+// first part doesn't count.
 func (a *account) mayGrowSocket(growth int64) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.grown+growth <= a.limit/socketDivisor
+	part := a.limit / socketDivisor
+	return min(a.grown, a.sockets-part)+growth <= part
 }

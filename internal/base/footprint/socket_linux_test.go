@@ -108,14 +108,38 @@ func TestOnlyAFastSocketGrowsOnACrowdedNode(t *testing.T) {
 		} {
 			time.Sleep(time.Second)
 			s.SetBlocked(step.isBlocked)
-			process.update(func() { process.grown += step.grown })
+			process.update(func() { process.grown += step.grown; process.sockets += step.grown })
 			s.CountRead(step.read)
-			process.update(func() { process.grown -= step.grown })
+			process.update(func() { process.grown -= step.grown; process.sockets -= step.grown })
 			if got := int(tcp.MeasureCapacity(conn)); got != step.want {
 				t.Errorf("%s: want %d bytes, got %d", step.name, step.want, got)
 			}
 		}
 	})
+}
+
+// A server that is 300 ms away can send only one and a half times the capacity in a second.
+func TestSocketOfADistantServerGrowsOnACrowdedNode(t *testing.T) {
+	s, conn, _ := crowd(t, 101*mib)
+	initial := tcp.MeasureCapacity(conn)
+	synctest.Test(t, func(t *testing.T) {
+		for range 2 {
+			time.Sleep(time.Second)
+			s.CountRead(int(initial) * 3 / 2)
+		}
+	})
+	if got := tcp.MeasureCapacity(conn); got != 2*initial {
+		t.Errorf("want %d bytes, got %d", 2*initial, got)
+	}
+}
+
+// A few feeds with large messages have crowded the node by their growth alone. A fast one that comes later needs some too.
+func TestGrowthBeforeTheCrowdingLeavesTheSecondPart(t *testing.T) {
+	a := newTestAccount(t, new(int64(800*mib)), 800*mib)
+	a.update(func() { a.sockets, a.grown = 110*mib, 105*mib })
+	if !a.mayGrowSocket(90*mib) || a.mayGrowSocket(91*mib) {
+		t.Error("want the sockets to grow from 110 MiB to 200, got another limit")
+	}
 }
 
 // Only the system's limit can kill the process, so GOMEMLIMIT closes nothing.
