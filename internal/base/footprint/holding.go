@@ -16,9 +16,10 @@ type Holding struct {
 // Charge returns the bytes that h holds.
 func (h *Holding) Charge() int64 { return h.budgeted + h.overdrawn }
 
-// Fits reports whether h may hold the given bytes in all, without the overdraft.
+// Fits reports whether h may hold the given bytes in all, without the overdraft. Beyond its share, h must leave as much
+// of the budget free as it holds, because it can't give memory back when quieter feeds need some later.
 func (h *Holding) Fits(charge int64, judgeSink func() SinkState) bool {
-	return charge == 0 || h.Budget.Covers(charge-h.budgeted) || charge <= h.Budget.FindShare(judgeSink())
+	return charge == 0 || h.Budget.Covers(2*charge-h.budgeted) || charge <= h.Budget.FindShare(judgeSink())
 }
 
 // FitsFirst is Fits for a feed that is about to read while it has nothing queued. If many do, and their sink is down,

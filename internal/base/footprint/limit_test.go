@@ -112,6 +112,30 @@ func TestWorkingSinkMayUseTheMargin(t *testing.T) {
 	}
 }
 
+// A sink is down. Its fast feed stops reading before the hundred quiet ones have had much to queue.
+func TestFastFeedLeavesRoomForQuietOnes(t *testing.T) {
+	a := newTestAccount(t, new(int64(800*mib)), 800*mib)
+	grow := func(h *Holding) bool {
+		charge := h.Charge() + mib/16
+		if !h.Fits(charge, func() SinkState { return Blocked }) {
+			return false
+		}
+		h.Set(charge)
+		return true
+	}
+	fast := &Holding{Budget: &a.buffers}
+	for grow(fast) {
+	}
+	quiet := make([]Holding, 100)
+	for range 16 {
+		for i := range quiet {
+			if quiet[i].Budget = &a.buffers; !grow(&quiet[i]) {
+				t.Fatalf("want 1 MiB for each quiet feed, got %d KiB beside %d MiB", quiet[i].Charge()>>10, fast.Charge()/mib)
+			}
+		}
+	}
+}
+
 // Twice the buffers must fit, because this program has not told its collector of the limit.
 func TestBuffersFollowARaisedLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
