@@ -212,7 +212,7 @@ func TestStopReportsWhatNoResumeBringsBack(t *testing.T) {
 		want            string        // the losses that the two runs show
 	}{
 		"a resume":                 {2 * time.Second, 5 * time.Second, "", `{"at":3}`, "0 0"},
-		"a later gap":              {2 * time.Second, 5 * time.Second, "", `{"at":3} 1s CLOSE`, "0 0"},
+		"a later gap":              {2 * time.Second, 5 * time.Second, "", `{"at":3} CLOSE`, "0 0"},
 		"an old cursor":            {2 * time.Second, 14 * time.Second, "", `{"at":9}`, "0 2"},
 		"a server that skips":      {2 * time.Second, 5 * time.Second, "", `{"at":9}`, "0 2"},
 		"an edit of subscriptions": {2 * time.Second, 5 * time.Second, `, "subscribe": ["a"]`, `{"at":9}`, "0 2"},

@@ -30,7 +30,16 @@ func newMemoryConns(t *testing.T) (client, server net.Conn) {
 		_, _ = client.Close(), server.Close()
 		relays.Wait()
 	})
-	return client, server
+	return lenientConn{client}, server
+}
+
+// lenientConn accepts a deadline after its peer has closed, as TCP does. A net.Pipe would fail a handshake whose response
+// arrives together with the close, because the dialer clears its deadline last.
+type lenientConn struct{ net.Conn }
+
+func (c lenientConn) SetDeadline(t time.Time) error {
+	_ = c.Conn.SetDeadline(t) // fails only if an end is closed
+	return nil
 }
 
 // relayBytes copies src to dst until src ends, and then closes dst. It waits for memoryLatency before each write, and
