@@ -79,15 +79,16 @@ func (m *mirror) apply(_ http.ResponseWriter, r *http.Request) {
 func TestPlatformPage(t *testing.T) {
 	for _, c := range []struct {
 		kind, account, heading string
-		lists                  int // for each holder
+		interval               string // between the changes of devices
+		lists                  int    // for each holder
 		edits                  []string
 	}{
-		{"websocket", "acme", "Link an account", 1, nil},
-		{"http_poll", "globex", "If the provider has no socket", 0, []string{`"2s"`, `"100ms", "min_interval": "100ms"`}},
+		{"websocket", "acme", "Link an account", "100ms", 1, nil},
+		{"http_poll", "globex", "If the provider has no socket", "250ms", 0, []string{`"2s"`, `"100ms", "min_interval": "100ms"`}},
 	} {
 		t.Run(c.kind, func(t *testing.T) {
 			cloud, address := buildProgram(t, "cloud"), ports.Take(t, "127.0.0.1")
-			cmd := exec.Command(cloud.binary, "-listen", address, "-interval", "250ms")
+			cmd := exec.Command(cloud.binary, "-listen", address, "-interval", c.interval)
 			cmd.Stdout, cmd.SysProcAttr = cloud.stdout, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
