@@ -24,14 +24,26 @@ import (
 	"github.com/drm-cluster/drm/internal/testing/long"
 )
 
-// A cluster under load is rolled from the last release to this version, and back. On each way, the first replaced node
-// loses its machine, and a node of the other version takes over before the leases expire. No resource is held twice,
-// and each version continues from the state that the other stored.
+// A cluster under load is rolled from the last release to this version, and back. No resource is held twice, and each
+// version continues from the state that the other stored.
 func TestRoll(t *testing.T) {
 	t.Parallel()
 	long.SkipUnlessLong(t) // the release is compiled for this test
-	const sockets, nodes = 60, 3
 	released := buildLastRelease(t)
+	for name, losesMachines := range map[string]bool{"planned stops": false, "lost machines": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			rollCluster(t, released, losesMachines)
+		})
+	}
+}
+
+// rollCluster replaces the nodes of the program released one by one with this version, and then rolls them back. With
+// losesMachines, the first replaced node of each way loses its machine, and a node of the other version takes over
+// before the leases expire.
+func rollCluster(t *testing.T, released string, losesMachines bool) {
+	const sockets, nodes = 60, 3
+	losses := 0
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	w.Program = released
 	w.populate(nodes, sockets)
@@ -52,16 +64,17 @@ func TestRoll(t *testing.T) {
 		for i := range nodes {
 			live[i].Supervisor.Signal(syscall.SIGTERM)
 			w.expectNodeExit(live[i], 0)
-			if restart(i); i == 0 {
+			if restart(i); i == 0 && losesMachines {
 				// The last node monitors the first. It takes over early only once it has known etcd's leader for 22 s, and
 				// the loss takes 12 s to prove. These events take another 12 s.
 				w.awaitPosts(l.r, fmt.Sprint("/events e", l.sent.Load()+1200), 1)
 				w.expectEarlyTakeover(live[i], sockets)
 				restart(i)
+				losses++
 			}
 		}
 	}
-	l.verify(2 * (nodes + 1))
+	l.verify(2*nodes+losses, losesMachines)
 }
 
 // buildLastRelease returns the path of the last release's program. It skips the test in a clone without that commit.
@@ -141,14 +154,17 @@ func (w *world) startLoad() *load {
 
 var itemInBody = regexp.MustCompile(`"item": ?(\d+)`)
 
-// verify stops the load, and checks that everything arrived exactly once. As exceptions, an event in flight on a lost
-// machine may be in doubt instead, and one item in flight to the sink may be repeated for each of the given stops.
-func (l *load) verify(stops int) {
+// verify stops the load, and checks that everything arrived exactly once. As exceptions, an event in flight may be in
+// doubt instead if machines were lost, and one item in flight to the sink may be repeated for each of the given stops.
+func (l *load) verify(stops int, hasLostMachines bool) {
 	l.w.t.Helper()
 	l.stop()
 	sent, listed := int(l.sent.Load()), int(l.listed.Load())
 	doubts, err := l.w.Client.Get(l.w.ctx, l.w.Prefix+"state/webhook/events/doubt/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	l.w.must(err)
+	if !hasLostMachines && len(doubts.Kvs) > 0 {
+		l.w.t.Errorf("%d events are in doubt after planned stops, want none", len(doubts.Kvs))
+	}
 	inDoubt := map[string]bool{}
 	for _, kv := range doubts.Kvs {
 		_, id, _ := strings.Cut(string(kv.Key), "~t~")
