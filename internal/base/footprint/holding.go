@@ -16,10 +16,14 @@ type Holding struct {
 // Charge returns the bytes that h holds.
 func (h *Holding) Charge() int64 { return h.budgeted + h.overdrawn }
 
-// Fits reports whether h may hold the given bytes in all, without the overdraft. Beyond its share, h must leave as much
-// of the budget free as it holds, because it can't give memory back when quieter feeds need some later.
+// Fits reports whether h may hold the given bytes in all, without the overdraft. A buffer can't give memory back when
+// quieter feeds need some later. So one with more than a sixteenth of the budget must leave half of it free.
 func (h *Holding) Fits(charge int64, judgeSink func() SinkState) bool {
-	return charge == 0 || h.Budget.Covers(2*charge-h.budgeted) || charge <= h.Budget.FindShare(judgeSink())
+	growth := charge - h.budgeted
+	if size := h.Budget.Size(); charge > size/16 {
+		growth += size / 2
+	}
+	return charge == 0 || h.Budget.Covers(growth) || charge <= h.Budget.FindShare(judgeSink())
 }
 
 // FitsFirst is Fits for a feed that is about to read while it has nothing queued. If many do, and their sink is down,

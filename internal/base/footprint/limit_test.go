@@ -112,8 +112,8 @@ func TestWorkingSinkMayUseTheMargin(t *testing.T) {
 	}
 }
 
-// A sink is down. Its fast feed stops reading before the hundred quiet ones have had much to queue.
-func TestFastFeedLeavesRoomForQuietOnes(t *testing.T) {
+// A sink is down. Its five fast feeds stop reading before the hundred quiet ones have had much to queue.
+func TestFastFeedsLeaveRoomForQuietOnes(t *testing.T) {
 	a := newTestAccount(t, new(int64(800*mib)), 800*mib)
 	grow := func(h *Holding) bool {
 		charge := h.Charge() + mib/16
@@ -123,14 +123,16 @@ func TestFastFeedLeavesRoomForQuietOnes(t *testing.T) {
 		h.Set(charge)
 		return true
 	}
-	fast := &Holding{Budget: &a.buffers}
-	for grow(fast) {
+	fast := make([]Holding, 5)
+	for i := range 16 * 800 { // they offer 800 MiB
+		fast[i%5].Budget = &a.buffers
+		grow(&fast[i%5])
 	}
 	quiet := make([]Holding, 100)
 	for range 16 {
 		for i := range quiet {
 			if quiet[i].Budget = &a.buffers; !grow(&quiet[i]) {
-				t.Fatalf("want 1 MiB for each quiet feed, got %d KiB beside %d MiB", quiet[i].Charge()>>10, fast.Charge()/mib)
+				t.Fatalf("want 1 MiB for each quiet feed, got %d KiB", quiet[i].Charge()>>10)
 			}
 		}
 	}
