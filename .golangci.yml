@@ -112,7 +112,7 @@ linters:
           allow: [$gostd, *cluster, *base, *lease, *events, *specs, *eventlog, *state, *control, *metrics, *kinds, *node]
         1-library:
           list-mode: strict
-          files: ["${base-path}/*.go", "${base-path}/{drmtest,examples,kinds}/**", "!${base-path}/examples/cloud/**", "!$test"]
+          files: ["${base-path}/*.go", "${base-path}/{drmtest,examples,kinds}/**", "!${base-path}/examples/{cloud,ledger}/**", "!$test"]
           allow: [$gostd, &drm github.com/drm-cluster/drm, github.com/prometheus, go.etcd.io/etcd/client/v3$, golang.org/x]
           deny: [
             &test {pkg: github.com/drm-cluster/drm/test, desc: it is for tests},
@@ -121,6 +121,10 @@ linters:
           list-mode: strict
           files: ["${base-path}/examples/cloud/**"]
           allow: [$gostd, github.com/gorilla/websocket$]
+        ledger: # the example for PostgreSQL
+          list-mode: strict
+          files: ["${base-path}/examples/ledger/**"]
+          allow: [$gostd, github.com/drm-cluster/drm$, github.com/jackc/pgx/v5]
         1-cli:
           list-mode: strict
           files: ["${base-path}/cmd/**", "!$test"]
