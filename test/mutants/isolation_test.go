@@ -38,8 +38,8 @@ var isolationMutants = []mutant{
 		in:    "resources/internal/pipeline", test: "TestRefusalsInARowPauseTheHost", output: `at first: want`,
 	},
 	{
-		rule: "A blocked sink holds back only its own responses.", broken: "all sinks are one",
-		edits: []edit{{"resources/httppoll/httppoll.go", "string(sum[:8])", "string(sum[:0])"}},
-		in:    "test/isolation", test: "TestVirtualTime/refusing_sink-exports", output: `want progress`,
+		rule: "A blocked sink holds back only its own feeds.", broken: "all sinks are one",
+		edits: []edit{{"resources/internal/sink/buffer.go", "Sink: to.name,", "Sink: 0 * to.name,"}},
+		in:    "resources/internal/sink", test: "TestOutageStaysWithinTheBudget", output: `want a feed at another sink not to wait`,
 	},
 }
