@@ -152,9 +152,9 @@ func (c *connection) open() error {
 		return err
 	}
 	store.leftovers.reportLost(c.out.feed)
-	if c.gap != nil && record.Stream.Request != "" && record.Stream.Request != c.spec.hashRequest() {
+	isEdited := c.gap != nil && record.Stream.Request != "" && record.Stream.Request != c.spec.hashRequest()
+	if isEdited {
 		c.gap.Reason = pipeline.NewCredentials
-		c.endGap()
 	}
 	record.Stream.Request, record.Stream.Framing, record.progress = c.spec.hashRequest(), c.stream.Framing, progress{}
 	record.Stream.Subject = c.spec.streamSubject
@@ -164,8 +164,8 @@ func (c *connection) open() error {
 	hasCursor := record.Cursor != c.spec.Cursor.Initial
 	c.stream.Watermark.Replays = c.stream.Watermark.Replays || record.Cursor != ""
 	switch {
-	case c.awaited, c.gap == nil:
-	case hasCursor:
+	case c.awaited && !isEdited, c.gap == nil:
+	case hasCursor && !isEdited:
 		c.gap = nil
 	default:
 		c.gapTimer = limit.AfterFunc(c.out.store.held, pipeline.QuietWait, c.endQuietGap)

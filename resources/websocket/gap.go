@@ -67,7 +67,7 @@ func (s *session) reportGapBeforeItems() {
 // endGapIfDue queues the open gap once the subscriptions have had time to work, and ends it unless they must be sent
 // again. It returns when to call it again, or the zero time. The caller holds s.stepMu.
 func (s *session) endGapIfDue() (next time.Time) {
-	if s.gap == nil || s.evidence.awaited || !s.hasSentSubscriptions() {
+	if s.gap == nil || s.evidence.awaited && s.gap != s.editGap || !s.hasSentSubscriptions() {
 		s.gapEndsAt = nil
 		return time.Time{}
 	}

@@ -112,7 +112,7 @@ func (sock *socket) loadSession() error {
 		case found.Origin == rs.origin:
 			rs.restore(found)
 		case found.Request == rs.request:
-			sock.gap.Reason, sock.gapIsCertain = pipeline.NewCredentials, true
+			sock.gap.Reason, sock.editGap = pipeline.NewCredentials, sock.gap
 			rs.restore(found)
 		}
 	}

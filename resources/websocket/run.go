@@ -65,6 +65,8 @@ type socket struct {
 	stepMu sync.Mutex // see session.step
 	gap    *sink.Gap  // the gap that has not ended yet, or nil; see gap.go for when the sink gets it
 
+	editGap *sink.Gap // the gap after an edit of the credentials, which ends even while the resume is unconfirmed
+
 	live       atomic.Pointer[session] // the established session, used by Send
 	oldSession *session                // stays open until its replacement is connected; usually nil
 }

@@ -52,8 +52,8 @@ func NewRemovalGap() *sink.Gap {
 	return &sink.Gap{Reason: "the resource was removed and put again"}
 }
 
-// NewCredentials is the reason of the gap after an edit of the credentials. The position is kept, but no resume closes
-// that gap: the server of another account may stay silent until it has reached the position.
+// NewCredentials is the reason of the gap after an edit of the credentials. The position is kept, but a message must
+// confirm the resume within QuietWait: another account's server may stay silent until it has reached the position.
 const NewCredentials = "the credentials were edited; if they are another account's, remove the resource and put it again"
 
 // OtherAccount is the reason of the gap for a position that a control.Stamp has disowned.
