@@ -308,7 +308,7 @@ var recipes = []struct {
 		s.expectRequest("POST /in").expectBody("2")
 	}},
 	{
-		"websocket", socketSpec + `sink: {type: redis, url: redis://redis.example.com, stream: "«{trades}.{data.s}».«{data.order.tags[0]}».«${data.s}».«{lower(data.s ?? 'other')}»"}}`,
+		"websocket", socketSpec + `sink: {type: redis, url: redis://redis.example.com, stream: "«{trades}.{data.s}».«{data.order.tags[0]}».${data.s}.«{lower(data.s ?? 'other')}»"}}`,
 		func(s *stage) {
 			server := s.startRedis()
 			s.put("websocket", redisHost, server.Addr)
