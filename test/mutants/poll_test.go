@@ -32,7 +32,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A stream that can't be resumed reports a gap.", broken: "every stream counts as resumed",
-		edits: []edit{{"resources/httppoll/stream.go", "case hasCursor:", "case hasCursor || true:"}},
+		edits: []edit{{"resources/httppoll/stream.go", "case hasCursor && !isEdited:", "case hasCursor || true:"}},
 		in:    "resources/httppoll", test: "TestStreamConnections", output: `no-ids`,
 	},
 	{
