@@ -151,14 +151,17 @@ func TestRecordOfRelease07(t *testing.T) {
 		s, path := newMemoryState(t), cluster.ResourcePath(feedKey)
 		rev, record := s.memory.Put(path, credentialSpec), "state/websocket/feed/"+resumeRecordName
 		s.memory.Put(record, `{"at":"1999-12-31T23:59:59Z","origin":"`+origin+`","site":"ws://feed.invalid:80","values":{"at":7},"discarded":2}`)
+		expect := func(spec string, rev int64, origin string, discarded int) {
+			t.Helper()
+			cursor := s.offerCursor(t, spec, rev)
+			found, _ := s.memory.Get(record)
+			var stored resumeRecord
+			if err := json.Unmarshal(found.Value, &stored); err != nil || cursor != "7" || stored.Origin != origin || stored.Discarded != discarded {
+				t.Errorf("got the cursor %q and the record %s; want 7, the origin %s and %d discarded messages", cursor, found.Value, origin, discarded)
+			}
+		}
+		expect(credentialSpec, rev, origin, 2)
 		edited := strings.Replace(credentialSpec, `"a1"`, `"a2"`, 1)
-		if first, second := s.offerCursor(t, credentialSpec, rev), s.offerCursor(t, edited, s.memory.Put(path, edited)); first != "7" || second != "7" {
-			t.Errorf("got the cursors %q and %q, want 7 twice", first, second)
-		}
-		found, _ := s.memory.Get(record)
-		var stored resumeRecord
-		if err := json.Unmarshal(found.Value, &stored); err != nil || stored.Origin != originAfterEdit || stored.Discarded != 2 {
-			t.Errorf("got the record %s, want the origin %s and 2 discarded messages", found.Value, originAfterEdit)
-		}
+		expect(edited, s.memory.Put(path, edited), originAfterEdit, 0) // the server stays silent, so a gap reports the two
 	})
 }
