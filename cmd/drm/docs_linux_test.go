@@ -127,7 +127,7 @@ var (
 		what *regexp.Regexp
 		as   string
 	}{
-		{regexp.MustCompile(regexp.QuoteMeta(build.Current().Version)), "0.7.0"},
+		{regexp.MustCompile(regexp.QuoteMeta(build.Current().Version)), "0.8.0"},
 		{regexp.MustCompile(`\d[0-9hms]* ago`), "3s ago"},
 		{regexp.MustCompile(`revision \d+`), "revision 48213"},
 		{regexp.MustCompile(`\d\d:\d\d:\d\d  \d+ `), "20:15:04  48100 "},

@@ -211,7 +211,7 @@ func TestSampleSinks(t *testing.T) {
 func TestSampleInManual(t *testing.T) {
 	blocks := manual.ReadBlocks(t, "samples.md", "Try a poll", 3)
 	c := sampleCase{kind: "http_poll", spec: blocks[0], samples: blocks[1:2]}
-	want := strings.ReplaceAll(blocks[2], "drm/0.7.0", "drm/"+build.Current().Version)
+	want := strings.ReplaceAll(blocks[2], "drm/0.8.0", "drm/"+build.Current().Version)
 	if code, got, stderr := c.call(t); code != exitError || got != want {
 		t.Errorf("want exit code 1 and the output in docs/samples.md, got %d:\n%s%s", code, got, stderr)
 	}

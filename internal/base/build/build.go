@@ -15,7 +15,7 @@ import (
 
 // Release is the number of this source. It ends in "-dev" in every commit but that of the release itself; see
 // CONTRIBUTING.md.
-const Release = "0.8.0-dev"
+const Release = "0.8.0"
 
 const module = "github.com/drm-cluster/drm"
 
