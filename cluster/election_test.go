@@ -258,6 +258,26 @@ func TestFailoverAfterAnElection(t *testing.T) {
 	}
 }
 
+// A supervisor that revokes a dead worker's leases begins with the node lease, although an election has made that the
+// newest.
+func TestReplacedNodeLeaseIsReportedFirst(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *sim) {
+		var last atomic.Pointer[cluster.LeaseReport]
+		s.putAll(10)
+		s.start("a", func(cfg *cluster.Config) {
+			cfg.ReportLeases = func(report cluster.LeaseReport) { last.Store(&report) }
+		})
+		time.Sleep(10 * time.Second)
+		pauseLeader(s.memory)
+		time.Sleep(15 * time.Second)
+		node, _ := s.memory.Get(cluster.NodePath("a"))
+		leases := last.Load().Leases()
+		s.require(node.Lease != slices.Min(leases), "the node lease is still the oldest of %v", leases)
+		s.require(node.Lease == leases[0], "the leases are reported as %v, want the node lease %v first", leases, node.Lease)
+	})
+}
+
 // A cordon on the node's lease, as drm drain --until-exit writes it, outlasts elections and ends with the node.
 func TestDrainUntilExitOutlastsElections(t *testing.T) {
 	t.Parallel()

@@ -76,7 +76,7 @@ func TestOddHandlersAreContained(t *testing.T) {
 			t.Fatalf("listed %+v, %v", all, err)
 		}
 		for _, s := range all {
-			if !strings.Contains(s.State+s.Reason, strings.ReplaceAll(s.ID, "+", " ")) {
+			if want := strings.ReplaceAll(s.ID, "+", " "); (s.State == "done") != (want == "done") || !strings.Contains(s.State+s.Reason, want) {
 				t.Errorf("%s is %s: %s", s.ID, s.State, s.Reason)
 			}
 		}

@@ -201,7 +201,7 @@ func TestApplyPrunesNothingInDoubt(t *testing.T) {
 
 	const custom = `{"kind":"ticker","id":"a","spec":{}}`
 	d.expectRun(custom, exitError, "would be pending", "apply", "-f", "-", "--prune", "--dry-run")
-	d.expectRun(custom, exitOK, "ticker/a added\nwebsocket/a stays", "apply", "-f", "-", "--prune", "--wait", "0")
+	d.expectRun(custom, exitOK, "ticker/a added\nwebsocket/a stays", "apply", "-f", "-", "--prune", "--max-removal", "1", "--wait", "0")
 	d.expectRun("", exitOK, "job/a added", "apply", "-f", writeTree(t, map[string]string{"job/a.json": "{}"}), "--custom-kinds", "job", "--wait=0")
 	d.expectValue("resources/websocket/a", feedSpec)
 	d.expectRun(feedDocuments(feedSpec, "a"), exitError, "pending: no_node", "apply", "-f", "-", "--wait", "1ms")

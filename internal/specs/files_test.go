@@ -102,7 +102,7 @@ func TestFilesMustBeInASecretDir(t *testing.T) {
 	AllowFiles(at("alias"), at("other"))
 	for path, want := range map[string]string{
 		at("secrets/token"): "feed", at("alias/token"): "feed", at("other/token"): "other",
-		at("secrets-not/token"): "", at("secrets/out"): "", at("secrets/../secrets-not/token"): "", at("secrets"): "",
+		at("secrets-not/token"): "", at("secrets/out"): "", at("alias/out"): "", at("secrets/../secrets-not/token"): "", at("secrets"): "",
 	} {
 		text, err := (Secret{file: path}).Read()
 		if text != want || (err == nil) != (want != "") {

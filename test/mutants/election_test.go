@@ -128,8 +128,8 @@ var electionMutants = []mutant{
 		test:  "TestFailoverAfterAnElection", output: `FAIL.*machine_lost`,
 	},
 	{
-		rule: "An election delays no later failover.", broken: "a replaced node lease is revoked last",
+		rule: "The node lease is revoked first.", broken: "a replaced node lease is revoked last",
 		edits: []edit{{"trust.go", "numbers[0] != slices.Min(numbers)", "false"}},
-		test:  "TestFailoverAfterAnElection", output: `FAIL.*beside_an_old_node`,
+		test:  "TestReplacedNodeLeaseIsReportedFirst", output: `want the node lease`,
 	},
 }

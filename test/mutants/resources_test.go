@@ -23,7 +23,7 @@ var resourcesMutants = []mutant{
 			{"internal/specs/files.go", "resolved, err := filepath.EvalSymlinks(path)", "resolved, err := path, error(nil)"},
 			{"internal/specs/files.go", "os.O_RDONLY|safeOpenFlags", "os.O_RDONLY"},
 		},
-		in: "internal/specs", test: "TestFilesMustBeInASecretDir", output: `secrets/out`,
+		in: "internal/specs", test: "TestFilesMustBeInASecretDir", output: `alias/out: "no"`,
 	},
 	{
 		rule: "An event's values cannot escape their position in the url.", broken: "values in the path are not escaped",
