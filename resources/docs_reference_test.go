@@ -228,6 +228,7 @@ var (
 	// formSentence matches the end of a description, which has the form and limits that JSON Schema has no keywords for.
 	formSentence = regexp.MustCompile(`(?: It is |^)a (\w+) as a string, such as "[^"]*"(?:; minimum (\S+); maximum (\S+?))?\.?$`)
 	isExpression = regexp.MustCompile(`(^An|: an) expression`).MatchString
+	excludesZero = regexp.MustCompile(`^, [0.]*[1-9]`).MatchString // of a result of formatLimits
 	// codeWord matches the parts of a description that are shown as code.
 	codeWord = regexp.MustCompile(strings.Join([]string{
 		`[\w.]+( (==|\?|:) ('\w+'|[\w.]*\w))+`, // expressions
@@ -274,7 +275,7 @@ func (n *schemaNode) formatLimits() string {
 // formatDefault returns the default of the field name, or "" if it is empty. The schemas omit zero values.
 func (n *schemaNode) formatDefault(name string) string {
 	zero := map[string]any{"boolean": false, "integer": 0, "number": 0, "duration": "0s", "size": "0B"}
-	if name == "ttl" || name == "max_pages" { // zero is out of their range, and their text says what applies without them
+	if excludesZero(n.formatLimits()) { // the field's text says what applies without it
 		zero = nil
 	}
 	for _, value := range []any{n.Default, lateDefaults[name], zero[n.formatType()]} {
