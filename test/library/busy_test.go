@@ -49,7 +49,7 @@ func TestBusyHandlersStarveNothing(t *testing.T) {
 		runtime.Gosched()
 	}
 	if got := (handled.Load() - before) / steps; got > most {
-		t.Errorf("want at most %d messages before each step of another goroutine, got %d", most, got)
+		t.Fatalf("want at most %d messages before each step of another goroutine, got %d", most, got)
 	}
 	for range 2 { // the first message may have been past Err already
 		measured := handled.Load()
